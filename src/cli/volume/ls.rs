@@ -70,7 +70,24 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.data(&render(&volumes, columns, args.format.as_deref())?)?;
     }
     warn_of_silent(ui, &volumes);
+    if args.size {
+        warn_of_unmeasured(ui, &volumes);
+    }
     Ok(())
+}
+
+/// Names the volumes that have no size although they are mounted.
+fn warn_of_unmeasured(ui: &mut Ui, volumes: &Volumes) {
+    for held in &volumes.held {
+        let volume = &held.volume;
+        if volume.size_bytes.is_none() && volume.uses.iter().any(|used| used.running) {
+            ui.warning(&format!(
+                "the size of {} on {} is not known: its disk or file server does not answer, or its \
+                 driver keeps it out of the host's files",
+                volume.name, held.node
+            ));
+        }
+    }
 }
 
 /// Names what uses a volume: tasks as `db.1`, and other containers.

@@ -118,18 +118,11 @@ fn told(error: &io::Error) -> String {
 }
 
 async fn list(client: &Client, asked: &ListVolumes) -> Result<Vec<Volume>> {
-    let mut volumes = engine::list(client, &asked.name).await?;
-    if !asked.sizes {
-        return Ok(volumes);
+    let volumes = engine::list(client, &asked.name).await?;
+    match asked.sizes {
+        true => Ok(size::measure(volumes).await),
+        false => Ok(volumes),
     }
-    disk::run(move || {
-        for volume in &mut volumes {
-            let size = place::content(volume).ok().map(|path| size::of(&path));
-            volume.size_bytes = size;
-        }
-        volumes
-    })
-    .await
 }
 
 async fn existing(client: &Client, name: &str) -> Result<Volume> {

@@ -1,23 +1,107 @@
-//! Disk space that a volume takes.
+//! Disk space that volumes take.
+//!
+//! A large volume takes minutes, and one whose file server is gone takes forever. So a measurement is
+//! given up when it stops advancing, and not after a fixed time.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt};
+use skep_proto::v1::Volume;
+
+use super::{disk, place};
 
 /// Size of the blocks in `st_blocks`, bytes.
 const BLOCK_BYTES: u64 = 512;
+/// Maximum volumes that are measured at a time for one list.
+const AT_ONCE: usize = 8;
+/// Time without an answer from a volume's disk after which its size is left out.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Folders of the volumes whose measurement was given up and still waits in the kernel. They are not
+/// measured again meanwhile, because each attempt would cost another thread.
+static STALLED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+fn stalled() -> MutexGuard<'static, BTreeSet<String>> {
+    STALLED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the volumes with their sizes, as far as they are mounted and their disks answer.
+pub async fn measure(volumes: Vec<Volume>) -> Vec<Volume> {
+    let measured = stream::iter(volumes).map(|mut volume| async move {
+        let same = volume.clone();
+        let walk = move |progress: &Progress| of(&place::content(&same).ok()?, progress);
+        volume.size_bytes = watch(&volume.mountpoint, STALL_TIMEOUT, walk).await;
+        volume
+    });
+    measured.buffered(AT_ONCE).collect().await
+}
+
+/// Tells the task that waits for a measurement that it advances.
+struct Progress(Weak<AtomicBool>);
+
+impl Progress {
+    /// Reports an answer of the disk; `None` if nobody waits for the size any more.
+    fn step(&self) -> Option<()> {
+        self.0.upgrade()?.store(true, Ordering::Relaxed);
+        Some(())
+    }
+}
+
+/// Runs `walk` on a thread; `None` if it makes no step for a whole period of `limit`.
+async fn watch(
+    folder: &str,
+    limit: Duration,
+    walk: impl FnOnce(&Progress) -> Option<i64> + Send + 'static,
+) -> Option<i64> {
+    if stalled().contains(folder) {
+        return None;
+    }
+    let has_advanced = Arc::new(AtomicBool::new(false));
+    let (progress, own) = (Progress(Arc::downgrade(&has_advanced)), folder.to_owned());
+    let mut walked = pin!(disk::run(move || {
+        let size = walk(&progress);
+        // A step first, or a folder that is given up just now would stay in the set.
+        progress.step();
+        stalled().remove(&own);
+        size
+    }));
+    loop {
+        match tokio::time::timeout(limit, &mut walked).await {
+            Ok(Ok(size)) => return size,
+            Ok(Err(error)) => {
+                tracing::warn!(folder, %error, "a volume was not measured");
+                return None;
+            }
+            Err(_) => {}
+        }
+        let mut stalled = stalled();
+        if !has_advanced.swap(false, Ordering::Relaxed) {
+            tracing::warn!(folder, "a volume's disk has not answered for {limit:?}");
+            stalled.insert(folder.to_owned());
+            return None;
+        }
+    }
+}
 
 /// Returns the disk space of all files below `root`, bytes. Files that vanish meanwhile, and other
 /// file systems below it, do not count.
-pub fn of(root: &Path) -> i64 {
+fn of(root: &Path, progress: &Progress) -> Option<i64> {
     let Ok(device) = std::fs::symlink_metadata(root).map(|meta| meta.dev()) else {
-        return 0;
+        return Some(0);
     };
     let (mut total, mut seen) = (0_u64, HashSet::new());
     let mut folders: Vec<PathBuf> = vec![root.to_owned()];
     while let Some(folder) = folders.pop() {
+        progress.step()?;
         let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
         for entry in entries {
+            progress.step()?;
             // Does not follow links.
             let Ok(meta) = entry.metadata() else { continue };
             if meta.is_dir() && meta.dev() == device {
@@ -29,5 +113,61 @@ pub fn of(root: &Path) -> i64 {
             }
         }
     }
-    i64::try_from(total).unwrap_or(i64::MAX)
+    Some(i64::try_from(total).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Instant;
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(20);
+
+    #[tokio::test]
+    async fn a_dead_disk_is_given_up_once_and_measured_when_it_is_back() {
+        let (revive, dead) = mpsc::channel::<()>();
+        let stuck = move |_: &Progress| dead.recv().err().map(|_| 1);
+        assert_eq!(watch("/dead", Duration::from_millis(50), stuck).await, None);
+        assert_eq!(watch("/dead", PATIENCE, |_| Some(2)).await, None);
+        assert_eq!(watch("/other", PATIENCE, |_| Some(3)).await, Some(3));
+
+        drop(revive);
+        let start = Instant::now();
+        while watch("/dead", PATIENCE, |_| Some(4)).await != Some(4) {
+            assert!(start.elapsed() < PATIENCE, "it is still left out");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_slow_disk_is_waited_for() {
+        let limit = Duration::from_secs(1);
+        let slow = move |progress: &Progress| {
+            let start = Instant::now();
+            while start.elapsed() < limit * 5 / 2 {
+                progress.step()?;
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            Some(7)
+        };
+        assert_eq!(watch("/slow", limit, slow).await, Some(7));
+    }
+
+    #[tokio::test]
+    async fn volumes_that_are_not_mounted_have_no_size() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("file"), [1; 100_000]).unwrap();
+        let volume = |driver: &str| Volume {
+            driver: driver.to_owned(),
+            mountpoint: folder.path().display().to_string(),
+            ..Volume::default()
+        };
+        let measured = measure(vec![volume("remote"), volume("local")]).await;
+        assert_eq!(measured[0].size_bytes, None);
+        assert!(measured[1].size_bytes.is_some_and(|size| size > 0));
+        // Nor is a volume read on for a client that has left.
+        assert_eq!(of(folder.path(), &Progress(Weak::new())), None);
+    }
 }
