@@ -69,6 +69,7 @@ fn published_ports_change_in_place() {
     let own = "192.0.2.7";
     let same = |from: u32, bind| (from..from + 4).map(move |port| (port, port, bind));
     let to_80 = |from: u32, bind| (from..from + 4).map(move |port| (port, 80, bind));
+    let shifted = |from: u32, bind| (from..from + 4).map(move |port| (port, port + 500, bind));
     let first: Vec<_> = same(7000, "").collect();
     let with = |ports: &mut dyn Iterator<Item = (u32, u32, &'static str)>| {
         let ports: Vec<_> = ports.collect();
@@ -80,6 +81,8 @@ fn published_ports_change_in_place() {
         with(&mut same(7001, own).chain([(7005, 7005, own)])),
         with(&mut same(7000, own).chain([(7004, 80, own)])),
         with(&mut to_80(7000, "eth1").chain([(7004, 80, "")])),
+        with(&mut shifted(7000, "")),
+        with(&mut shifted(7001, own).chain(shifted(7002, "eth1"))),
         rules(&[]),
     ];
     // An older version has a chain for each port.

@@ -1,5 +1,6 @@
 //! Load balancing of connections over tasks, as an nftables expression. Pure.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
@@ -35,6 +36,8 @@ pub fn translate(protocol: Option<u32>, targets: &[Target], sticky: bool) -> Opt
         [one] => {
             let _ = match one.port {
                 Some(port) => write!(rule, "dnat to {}", SocketAddr::new(one.addr, port)),
+                // A port may follow, as `shift` returns it.
+                None if one.addr.is_ipv6() => write!(rule, "dnat to [{}]", one.addr),
                 None => write!(rule, "dnat to {}", one.addr),
             };
             return Some(rule);
@@ -51,6 +54,19 @@ pub fn translate(protocol: Option<u32>, targets: &[Target], sticky: bool) -> Opt
         }
     }
     Some(rule)
+}
+
+/// Returns the end of a DNAT statement for targets without a port, which leads each of `ports` to its
+/// number plus `offset`. A map, because nftables cannot add.
+pub fn shift(ports: impl Iterator<Item = u32>, offset: i64) -> String {
+    if offset == 0 {
+        return String::new();
+    }
+    // A port may be published at several addresses.
+    let ports: BTreeSet<i64> = ports.map(i64::from).collect();
+    let entry = |port: &i64| format!("{port} : {}", port + offset);
+    let entries: Vec<String> = ports.iter().map(entry).collect();
+    format!(" : th dport map {{ {} }}", entries.join(", "))
 }
 
 /// Returns the index of the task id that a client sticks to; the same on every host. `client` is

@@ -2,9 +2,8 @@
 //! addresses, and those to its published ports. Pure.
 //!
 //! Four and more published ports of the same tasks share a chain if they lead to one port there, or
-//! each to its own number. So a range of ports needs as many elements as there are ports plus tasks,
-//! and not their product. Only a range that leads to other numbers has a chain with all tasks for each
-//! port.
+//! each to its own number plus the same offset. So a range of ports needs as many elements as there
+//! are ports plus tasks, and not their product.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +12,7 @@ use ipnet::IpNet;
 use skep_proto::v1::{Endpoint, PortConfig, PortProtocol};
 
 use crate::network::hold::log;
-use crate::network::plan::balance::{Target, translate};
+use crate::network::plan::balance::{Target, shift, translate};
 use crate::network::plan::chains::ANNOUNCER_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Chain, Ruleset, short_digest};
@@ -126,8 +125,25 @@ pub type Alike<'a> = (&'a [PortConfig], Vec<(&'a Endpoint, IpAddr)>);
 struct Way {
     /// Whether the agent's proxy takes the connections, because a task expects the PROXY protocol.
     is_announced: bool,
-    /// Indexes of [`Alike`] tasks, and the port that these listen on; `None`: the published one.
+    /// Indexes of [`Alike`] tasks, and the port that these listen on; `None`: the published one plus
+    /// `offset`.
     to: Vec<(usize, Option<u16>)>,
+    /// Difference between the ports of the tasks and the published ones.
+    offset: i64,
+}
+
+impl Way {
+    /// Returns the same destination of the published `port` by an offset; `None` if the tasks listen on
+    /// different ports, because a map of targets has a port for all of them or for none.
+    fn by_offset(&self, port: u32) -> Option<Self> {
+        let target_port = self.to.first()?.1?;
+        let is_one = self.to.iter().all(|(_, to)| *to == Some(target_port));
+        is_one.then(|| Self {
+            is_announced: self.is_announced,
+            to: self.to.iter().map(|(index, _)| (*index, None)).collect(),
+            offset: i64::from(target_port) - i64::from(port),
+        })
+    }
 }
 
 /// Minimum number of ports with the same destination that share a chain. A chain takes the tasks in turn
@@ -155,7 +171,9 @@ pub fn publish(rules: &mut Ruleset, group: &Group, family: Family, node_id: &str
                 translate(Some(protocol), &targets, group.service.sticky),
                 &held,
             ) {
-                (Some(translation), _) => translation,
+                (Some(translation), _) => {
+                    translation + &shift(ports.iter().map(|(port, _)| *port), way.offset)
+                }
                 (None, Some(held)) => format!("meta l4proto {protocol} {held}"),
                 (None, None) => continue,
             }
@@ -207,14 +225,20 @@ fn ways<'a>(
     for port in group.service.ports.iter().filter(|_| is_held) {
         published.entry(at(port)).or_default();
     }
-    let mut ways = BTreeMap::<_, Vec<_>>::new();
-    for ((protocol, port, bind), mut way) in published {
-        // A map of targets has a port for all of them or for none.
-        let is_same = |(_, to): &(usize, Option<u16>)| to.map(u32::from) == Some(port);
-        if way.to.iter().all(is_same) {
-            way.to.iter_mut().for_each(|(_, to)| *to = None);
+    let mut in_range = BTreeMap::<(u32, Way), usize>::new();
+    for ((protocol, port, _), way) in &published {
+        if let Some(way) = way.by_offset(*port) {
+            *in_range.entry((*protocol, way)).or_default() += 1;
         }
-        ways.entry((protocol, way)).or_default().push((port, bind));
+    }
+    let mut ways = BTreeMap::<_, Vec<_>>::new();
+    for ((protocol, port, bind), way) in published {
+        let by_offset = way.by_offset(port).map(|way| (protocol, way));
+        let by_offset = by_offset.filter(|key| {
+            key.1.offset == 0 || in_range.get(key).is_some_and(|ports| *ports >= ALIKE_MIN)
+        });
+        let key = by_offset.unwrap_or((protocol, way));
+        ways.entry(key).or_default().push((port, bind));
     }
     ways
 }

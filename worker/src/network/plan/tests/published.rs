@@ -109,6 +109,31 @@ fn ports_that_lead_to_the_same_port_share_a_chain() {
 }
 
 #[test]
+fn a_range_under_other_numbers_shares_a_chain() {
+    let elements = |ports, tasks| {
+        let mut service = range(ports, tasks);
+        let shifted = service.ports.iter_mut();
+        shifted.for_each(|port| port.target_port -= 3000);
+        let script = planner().all(&tables(with(service))).rules.anew();
+        assert_eq!(script.matches("add chain ip skep port_").count(), 1);
+        script.matches(" : ").count()
+    };
+    assert_eq!(elements(1000, 100) - elements(4, 2), 2 * 996 + 98);
+
+    let range = (8000..8004).map(|number| tcp(number, number + 1000));
+    let ports: Vec<PortConfig> = range.chain([tcp(80, 9000), tcp(81, 9001)]).collect();
+    let script = planner().all(&tables(with_ports(&ports))).rules.anew();
+    for rule in [
+        "port_6_8000 meta l4proto 6 dnat to numgen inc mod 2 map { 0 : 10.0.0.5, 1 : 10.0.0.6 } \
+         : th dport map { 8000 : 9000, 8001 : 9001, 8002 : 9002, 8003 : 9003 } comment",
+        "port_6_81 meta l4proto 6 dnat to numgen inc mod 2 \
+         map { 0 : 10.0.0.5 . 9001, 1 : 10.0.0.6 . 9001 } comment",
+    ] {
+        assert!(script.contains(rule), "{rule}\n{script}");
+    }
+}
+
+#[test]
 fn a_few_ports_take_the_tasks_in_turn_each() {
     let ports = [tcp(80, 80), tcp(443, 443)];
     let rules = planner().all(&tables(with_ports(&ports))).rules;
