@@ -22,7 +22,7 @@ use crate::network::plan::items::bridge_of;
 use crate::network::reconciler;
 
 mod one_port;
-mod range;
+mod published;
 
 static MADE: AtomicUsize = AtomicUsize::new(0);
 

@@ -339,8 +339,18 @@ pub async fn run(program: &str, args: &[&str], input: &str) -> Result<String, St
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    let first = said.lines().next().unwrap_or("no reason given");
-    Err(format!("{program} {}: {first}", args.join(" ")))
+    Err(format!("{program} {}: {}", args.join(" "), reason(&said)))
+}
+
+/// Returns the first error that a program has printed. nft names a line of its input by number, which
+/// nobody can look up, so the beginning of that line is added.
+fn reason(said: &str) -> String {
+    let mut lines = said.lines();
+    let first = lines.next().unwrap_or("no reason given");
+    match lines.next().filter(|_| first.starts_with("/dev/stdin:")) {
+        Some(line) => format!("{first}, in: {line:.160}"),
+        None => first.to_owned(),
+    }
 }
 
 /// Runs a program, and returns its exit status and output.

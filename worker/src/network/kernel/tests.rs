@@ -61,6 +61,15 @@ fn rules(ports: &[(u32, u32, &str)]) -> KernelState {
 }
 
 #[test]
+fn a_refused_rule_is_named() {
+    let error = "/dev/stdin:5:1-3: Error: Could not process rule: Operation not supported";
+    let rule = format!("add rule ip skep own {}", "x".repeat(5000));
+    let told = reason(&format!("{error}\n{rule}\n^^^\n"));
+    assert_eq!(told, format!("{error}, in: {}", &rule[..160]));
+    assert_eq!(reason("No such device\nCommand failed\n"), "No such device");
+}
+
+#[test]
 fn published_ports_change_in_place() {
     if !nix::unistd::geteuid().is_root() {
         eprintln!("NOT RUN: network namespaces need root");

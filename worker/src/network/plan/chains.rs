@@ -143,7 +143,9 @@ fn of_family(rules: &mut Ruleset, here: &Here, family: Family) {
         "fib daddr type != local accept".to_owned(),
         // Tasks ask the gateway of their network for names, even if a service publishes this port.
         format!("{ip} daddr @subnets meta l4proto {{ 6, 17 }} th dport 53 accept"),
-        format!("{ip} daddr . meta l4proto . th dport vmap @bound"),
+        // Not `meta l4proto`: for a map with intervals, nft 1.0.6 converts the byte order of its single
+        // byte, and Linux 7.3 refuses such a rule.
+        format!("{ip} daddr . ct protocol . th dport vmap @bound"),
         "iifname . meta l4proto . th dport vmap @arrived".to_owned(),
         "meta l4proto . th dport vmap @published".to_owned(),
     ];

@@ -1,4 +1,4 @@
-//! A range of ports that is published under other numbers.
+//! Ports that are published as a range under other numbers, or at one address.
 
 use super::*;
 
@@ -35,4 +35,31 @@ fn each_port_of_a_range_leads_to_its_own() {
             assert_eq!(swarm.client.ask(&format!("{host}:9081")), None);
         }
     }
+}
+
+#[test]
+fn a_port_of_one_address_is_reached_there_alone() {
+    let Some(swarm) = Swarm::new() else { return };
+    let (own, other) = (&swarm.hosts[2].addr, &swarm.hosts[1].addr);
+    let port = |bind: String, protocol: PortProtocol, published_port| PortConfig {
+        published_port,
+        target_port: 80,
+        protocol: protocol.into(),
+        bind,
+        ..PortConfig::default()
+    };
+    let mut tables = swarm.tables();
+    tables.revision = 2;
+    tables.backends[0].ports = vec![
+        port(own.clone(), PortProtocol::Tcp, 7000),
+        port(twin(own), PortProtocol::Tcp, 7000),
+        port(own.clone(), PortProtocol::Udp, 7001),
+    ];
+    swarm.tell(&tables);
+    for server in [format!("{own}:7000"), format!("[{}]:7000", twin(own))] {
+        assert_eq!(swarm.answers(&swarm.client, &server).len(), 2, "{server}");
+        swarm.answers(&swarm.hosts[2].space, &server);
+    }
+    assert_eq!(swarm.client.ask(&format!("{other}:7000")), None);
+    assert_eq!(swarm.client.ask(&format!("{own}:7001")), None, "not by TCP");
 }
