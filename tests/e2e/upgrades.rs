@@ -2,7 +2,7 @@
 //! nothing is lost, and all managers have the same state.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -37,8 +37,19 @@ fn older() -> Option<String> {
     binary
 }
 
+/// Returns the command that starts a daemon; the older one with the programs in `tests/e2e/older`.
+fn daemon(lab: &Lab, host: usize, binary: &str) -> Command {
+    let mut command = lab.daemon_of(host, binary);
+    if binary != skep_binary() {
+        let own = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/older");
+        let others = std::env::var("PATH").unwrap_or_default();
+        command.env("PATH", format!("{own}:{others}"));
+    }
+    command
+}
+
 fn start(lab: &Lab, host: usize, binary: &str) {
-    Said::of(lab.daemon_of(host, binary)).expect_ok("a daemon of another version");
+    Said::of(daemon(lab, host, binary)).expect_ok("a daemon of another version");
 }
 
 /// Kills the daemons of `hosts`, if there are any, and starts others, all at the same time.
@@ -70,7 +81,7 @@ fn die_early(lab: &Lab, host: usize, binary: &str) {
     };
     let before = written();
     let pid = lab.data(host).with_file_name("daemon.pid");
-    let mut starting = lab.daemon_of(host, binary);
+    let mut starting = daemon(lab, host, binary);
     let mut starting = starting.stderr(Stdio::null()).spawn().unwrap();
     eventually(CONVERGE, "the daemon opens its data", || {
         let now = written();

@@ -22,7 +22,7 @@ fn each_port_of_a_range_leads_to_its_own() {
         let (host, client) = (&swarm.hosts[2].addr, "10.78.0.99");
         for (host, client) in [
             (host.clone(), client.to_owned()),
-            (format!("[{}]", twin(host)), twin(client)),
+            (format!("[{}]", twin(host)), "fd78::99".to_owned()),
         ] {
             let answers = swarm.answers(&swarm.client, &format!("{host}:9080"));
             let possible = both[..tasks].iter();
