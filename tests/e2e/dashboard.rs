@@ -4,6 +4,8 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use nix::sched::{CloneFlags, unshare};
+
 use crate::clients::{bounded, node};
 use crate::lab::{IMAGE, Lab, Said};
 
@@ -55,9 +57,52 @@ fn has_browser() -> bool {
     there
 }
 
+/// Returns the folder with the program that drives the browser; installs it the first time.
+fn driver() -> PathBuf {
+    node("playwright-core-1.57.0", &["playwright-core@1.57.0"])
+}
+
+/// Runs `work` in a network namespace of its own, from which the hosts of `lab` are reached. A browser
+/// gives up all its requests whenever a network interface comes or goes, as one does on this machine
+/// with the lab of each other test.
+fn at_a_desk(lab: Option<&Lab>, work: impl FnOnce() + Send) {
+    // While the registry of packages can be reached.
+    driver();
+    if !nix::unistd::geteuid().is_root() {
+        // There are no labs then.
+        return work();
+    }
+    let ip = |args: &str| {
+        let mut command = Command::new("ip");
+        command.args(args.split(' '));
+        Said::of(command).expect_ok(args);
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNET).unwrap();
+            ip("link set lo up");
+            if let Some(lab) = lab {
+                let wire = lab.wire();
+                let wire = wire.file_name().unwrap().to_str().unwrap();
+                let gateway = lab.gateway();
+                let (subnet, _) = gateway.rsplit_once('.').unwrap();
+                ip(&format!(
+                    "link add eth0 type veth peer name desk netns {wire}"
+                ));
+                ip(&format!("-n {wire} link set desk master br0 up"));
+                // An address of IPv6 would appear a second later.
+                ip("link set eth0 addrgenmode none");
+                ip(&format!("addr add {subnet}.2/24 dev eth0"));
+                ip("link set eth0 up");
+            }
+            work();
+        });
+    });
+}
+
 #[track_caller]
 fn browse(story: &str, server: &Server, more: &[&str]) {
-    let home = node("playwright-core-1.57.0", &["playwright-core@1.57.0"]);
+    let home = driver();
     let mut command = bounded(DEADLINE_SECONDS, Path::new("node"));
     command.arg(file("browser.js")).arg(story);
     command.arg(&server.address).args(more);
@@ -84,9 +129,11 @@ fn operators_and_viewers_have_the_swarm_on_a_page() {
         return;
     };
     talk(&lab);
-    an_operator_runs_the_swarm_from_the_page(&lab);
-    lab.ok(1, &["service", "scale", "talk=1"]);
-    ten_viewers_watch_the_leader_fail(&lab);
+    at_a_desk(Some(&lab), || {
+        an_operator_runs_the_swarm_from_the_page(&lab);
+        lab.ok(1, &["service", "scale", "talk=1"]);
+        ten_viewers_watch_the_leader_fail(&lab);
+    });
 }
 
 fn an_operator_runs_the_swarm_from_the_page(lab: &Lab) {
@@ -109,5 +156,5 @@ fn a_thousand_hosts_are_in_sight() {
     }
     let mut mock = Command::new("node");
     mock.arg(file("mock.mjs")).arg("1000");
-    browse("large", &Server::start(mock), &[]);
+    at_a_desk(None, || browse("large", &Server::start(mock), &[]));
 }

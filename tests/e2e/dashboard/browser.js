@@ -15,48 +15,18 @@ const VIEWS = ["Swarm", "Services", "Hosts", "Networks", "Events", "Drill"];
 const { operate, look, wall, large } = require("./stories.js");
 const stories = { operate, look, wall, large };
 
-// Runs in every page. Repeats requests that the browser gives up when hosts of other tests come or go.
-function persist() {
-  const send = window.fetch;
-  window.fetch = async (...request) => {
-    for (let left = 20; ; left -= 1) {
-      try {
-        return await send(...request);
-      } catch (error) {
-        if (error.name === "AbortError" || left === 0) throw error;
-        await new Promise((resolve) => setTimeout(resolve, 100));
-      }
-    }
-  };
-}
-
 async function main([story, address, ...rest]) {
   // Chromium's sandbox does not work for root.
   const args = process.getuid() === 0 ? [...FLAGS, "--no-sandbox"] : FLAGS;
   const browser = await chromium.launch({ executablePath: process.env.CHROMIUM || "/usr/bin/chromium", headless: true, args, timeout: PATIENCE });
   const errors = [];
-  const open = async (to = address, options = {}) => {
+  const open = async (to = address, options = {}, prepare = () => {}) => {
     const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, ...options });
     context.setDefaultTimeout(PATIENCE);
-    await context.addInitScript(persist);
     const page = await context.newPage();
     page.on("pageerror", (error) => errors.push(error.stack || error.message));
-    // Hosts of other tests come and go, and with each the browser gives up its requests. The page loads
-    // again by itself once its first script is there.
-    for (let isThere = false; !isThere;) {
-      const failed = [];
-      const note = (request) => {
-        if (request.failure().errorText.includes("ERR_NETWORK_CHANGED")) failed.push(request.url());
-      };
-      page.on("requestfailed", note);
-      const opened = await page.goto(to).then(() => true, (error) => {
-        if (!error.message.includes("ERR_NETWORK_CHANGED")) throw error;
-        return false;
-      });
-      page.off("requestfailed", note);
-      isThere = opened && !failed.some((url) => url.endsWith("/start.js"));
-      if (!isThere) await page.goto("about:blank");
-    }
+    await prepare(page);
+    await page.goto(to);
     return page;
   };
   try {

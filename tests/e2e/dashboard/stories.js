@@ -81,9 +81,17 @@ exports.look = async ({ open, views }) => {
 };
 
 // A screen on the wall shows the swarm and offers no change.
-exports.wall = async ({ open }) => {
-  const page = await open();
+exports.wall = async ({ open, address }) => {
+  // Nobody is there to load it again when the browser gives up a request.
+  const lost = ["style.css", "store.js"];
+  const lose = (route) => {
+    if (!route.request().url().endsWith(`/${lost[0]}`)) return route.continue();
+    lost.shift();
+    return route.abort();
+  };
+  const page = await open(address, {}, (page) => page.route(/\/(style\.css|store\.js)$/, lose));
   await says(page, "Everything runs");
+  assert.deepEqual(lost, []);
   await view(page, "Services");
   await row(page, "talk").getByRole("link").click();
   await page.getByRole("tab", { name: /^Tasks/ }).waitFor();
