@@ -113,8 +113,9 @@ start_engine() {
   # be that of the new one.
   root=/proc/$init/root
   rm -f "$root/run/docker.pid" "$(engine_sock "$n")"
+  # This machine's own engine finds lab.d/containerd first.
   # shellcheck disable=SC2086 # flags are words
-  spawn "$n" engine engine env "PATH=${folder:+$folder:}$PATH" \
+  spawn "$n" engine engine env "PATH=${folder:-$here/lab.d}:$PATH" \
     dockerd --host "unix://$(engine_sock "$n")" \
     --data-root "$dir/$n/engine" --exec-root /run/docker --pidfile /run/docker.pid \
     --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent "/$prefix-lab" \
