@@ -160,6 +160,9 @@ impl Lab {
             eprintln!("NOT RUN: {reason}");
             return None;
         }
+        // Inherited by all that the tests start. Most of it lives for milliseconds, and would spend
+        // a tenth of them on clearing huge pages.
+        nix::sys::prctl::set_thp_disable(true).unwrap();
         let lab = Self {
             hosts,
             engine_flags: engine_flags.to_owned(),
