@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use crate::lab::{IMAGE, Lab, Said};
 
@@ -29,10 +28,11 @@ pub fn bounded(seconds: &str, program: &Path) -> Command {
 /// Returns a folder filled by `install`. It is cached in the build folder.
 #[track_caller]
 pub fn installed(name: &str, from: &str, packages: &[&str], install: impl Fn(&Path)) -> PathBuf {
-    // Serializes tests that install the same packages.
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let cache = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    // Serializes tests that install the same packages, also those of different runs.
+    let turn = std::fs::File::create(cache.join(format!("{name}.lock"))).unwrap();
+    turn.lock().unwrap();
+    let home = cache.join(name);
     let made = home.join("made");
     if !made.exists() {
         eprintln!("installing {} from {from}", packages.join(", "));
