@@ -14,7 +14,7 @@ fn a_volume_comes_back_whole_and_a_torn_backup_changes_nothing() {
     let exec = |line: &str| lab.ok(1, &["service", "exec", "web", "sh", "-c", line]);
     let make = "cd /data; umask 027; mkdir -p a/b; head -c 3000000 /dev/urandom >a/b/noise; \
                 ln a/b/noise a/hard; ln -s ../a/b soft; chown 7:8 a/b/noise; chmod 4710 a/b/noise; \
-                dd if=/dev/urandom of=sparse bs=4096 count=1 seek=50000 2>/dev/null; \
+                dd if=/dev/urandom of=sparse bs=4096 count=1 seek=5000 2>/dev/null; \
                 touch -d '2001-02-03 04:05:06' a/b";
     exec(make);
     let look = "cd /data; find . | sort | xargs ls -ldn --full-time | sed 's/  */ /g'; \
