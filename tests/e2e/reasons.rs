@@ -47,6 +47,13 @@ fn the_first_cause_of_a_failure_is_told_wherever_one_looks() {
     let said = lab.skep(1, &[&create[..], &flags].concat());
     said.expect_refusal(4, &["is not started, after", "tries", missing]);
 
+    // The engine may die while a task of the crash loop runs, which counts from its third failure.
+    eventually(CONVERGE, "the crash loop has begun", || {
+        let told = lab.ok(1, &["explain", "crash"]);
+        let is_loop = told.contains(" times in a row") && !told.contains("failed 2 times");
+        is_loop.then_some(()).ok_or(told)
+    });
+
     // `explain` lists all problems of the swarm, and those of a host whose engine is down.
     lab.run(&["kill-engine", "1"]);
     eventually(CONVERGE, "all that is wrong is listed", || {
@@ -66,4 +73,7 @@ fn the_first_cause_of_a_failure_is_told_wherever_one_looks() {
     });
     let told = lab.ok(1, &["explain", &lab.name(1)]);
     assert!(told.contains("its engine cannot be used"), "{told}");
+    // One may have been under way when the engine died.
+    let log = lab.daemon_log(1);
+    assert!(log.matches("cannot update all").count() <= 1, "{log}");
 }

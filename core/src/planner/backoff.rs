@@ -12,7 +12,7 @@ use crate::state::Nanos;
 use crate::state::service::{RESTART_DELAY_NS_DEFAULT, RESTART_MAX_DELAY_NS_DEFAULT};
 
 /// Consecutive failures before the delay grows.
-const PATIENT: u64 = 3;
+pub(super) const PATIENT: u64 = 3;
 /// First backoff step where the configured delay is 0.
 const GROWS_FROM_NS: Nanos = 1_000_000_000;
 /// Minimum run time that resets the failure count, or `RAN_WELL_DELAYS` restart delays if longer.

@@ -18,8 +18,8 @@ use super::orchestrate::takes_part;
 use super::schedule::name_of;
 use super::slot::records;
 use super::{
-    depart, explain_moves, follow_image, hold, jobs, order, restart, slot, survey, update,
-    volume_backups,
+    depart, explain_crashes, explain_moves, follow_image, hold, jobs, order, restart, slot, survey,
+    update, volume_backups,
 };
 use crate::state::service::scaling::hold_ns;
 use crate::state::{Nanos, SlotKey, World};
@@ -199,7 +199,7 @@ fn note(text: String) -> Note {
     Note { about: None, text }
 }
 
-fn about(task: &Task, text: String) -> Note {
+pub(super) fn about(task: &Task, text: String) -> Note {
     Note {
         about: Some(task.short_name()),
         text,
@@ -338,6 +338,7 @@ fn task_notes(counts: &mut Counts<'_>, task: &Task) -> Vec<Note> {
         (error, _) => notes.push(about(task, error.to_owned())),
     }
     if task.state() == TaskState::Running {
+        notes.extend(explain_crashes::note(world, service, task, now));
         notes.extend(companion_notes(task));
     }
     notes

@@ -30,6 +30,7 @@ mod draft;
 mod explain;
 mod explain_backups;
 mod explain_counts;
+mod explain_crashes;
 mod explain_moves;
 mod fleet;
 pub mod follow_image;

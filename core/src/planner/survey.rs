@@ -12,6 +12,7 @@ use skep_proto::v1::{
 use super::absent;
 use super::explain::{Note, cause, count, folded, node_note, span, summed, update_notes};
 use super::explain_backups;
+use super::explain_crashes;
 use super::schedule::name_of;
 use super::volume_backups;
 use crate::state::{Nanos, World};
@@ -154,7 +155,8 @@ fn of_node(node: &Node, now: Nanos) -> Option<Problem> {
     })
 }
 
-/// Returns a service's problem: missing tasks, or a failed update or run. `None` if it has none.
+/// Returns a service's problem: missing tasks, a crash loop, or a failed update or run. `None` if it
+/// has none.
 fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Option<Problem> {
     let live: Vec<Arc<Task>> = world
         .tasks_of_service(service.id())
@@ -181,7 +183,9 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Option<Probl
     } else {
         (sum.running < sum.desired, None)
     };
-    if !has_failed && !lacks && run.is_none() {
+    let in_loop = |task: &Arc<Task>| explain_crashes::note(world, service, task, now);
+    let crashes: Vec<Note> = live.iter().filter_map(in_loop).collect();
+    if !has_failed && !lacks && run.is_none() && crashes.is_empty() {
         return None;
     }
     let mut notes: Vec<Note> = Vec::new();
@@ -193,6 +197,7 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Option<Probl
         notes.extend(live.iter().filter_map(|task| cause(world, task)));
         notes.extend(super::explain::finished_notes(world, service, now));
     }
+    notes.extend(crashes);
     let name = service.name();
     let mut notes: Vec<String> = folded(notes).into_iter().map(|n| n.text).collect();
     notes.truncate(CAUSES_MAX);

@@ -154,3 +154,25 @@ fn all_that_is_wrong_is_found_with_its_cause() {
         "{node:?}"
     );
 }
+
+#[test]
+fn a_crash_loop_is_a_problem_also_while_its_task_runs() {
+    let mut lab = Lab::new(1);
+    lab.service("web", 1, |s| policy(s).delay_ns = Some(0));
+    lab.obey();
+    let problems = |lab: &Lab| explain(&lab.world, "", lab.now).unwrap().problems;
+    for _ in 0..3 {
+        assert!(problems(&lab).is_empty(), "a few restarts are no loop");
+        lab.now += 30 * SECOND;
+        lab.report(&lab.task("web", 1), TaskState::Failed);
+        lab.obey();
+    }
+    let told = ["web.1: runs again, but failed 3 times in a row, last: failed"];
+    let web = problems(&lab).remove(0);
+    assert_eq!(web.what, "1 of 1 running");
+    assert_eq!(web.notes, told);
+    assert_eq!(explain(&lab.world, "web", lab.now).unwrap().notes, told);
+
+    lab.now += 61 * SECOND;
+    assert!(problems(&lab).is_empty(), "it has run well");
+}
