@@ -134,10 +134,11 @@ impl Bridges {
     async fn follow_once(&self) -> Result<()> {
         // The engine may have come back as another version.
         self.client.reset().await;
+        // First, so that an engine that is down does not cause a warning at each retry.
+        let docker = self.client.docker().await?;
         if let Err(error) = self.renew_all().await {
             tracing::warn!(%error, "cannot update all of the engine's networks; trying again");
         }
-        let docker = self.client.docker().await?;
         let filters = HashMap::from([
             ("type", vec!["container", "network"]),
             (
