@@ -79,7 +79,8 @@ pub fn node(name: &str, packages: &[&str]) -> PathBuf {
     installed(name, "npm", packages, |home| {
         let mut npm = bounded(INSTALL_SECONDS, Path::new("npm"));
         npm.args(["install", "--no-fund", "--no-audit", "--loglevel=error"]);
-        npm.arg("--prefix").arg(home);
+        // Scripts would compile optional add-ons in C++, which no test uses.
+        npm.arg("--ignore-scripts").arg("--prefix").arg(home);
         install("npm", packages, npm);
     })
 }
