@@ -8,7 +8,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HoldSlot, VolumeUse};
 use skep_proto::{Error, Result};
 
-use super::{Client, request_id};
+use super::{Client, request_id, term};
 
 pub use care::{Care, Measures};
 
@@ -65,6 +65,27 @@ impl<'a> Holds<'a> {
             ..slot.clone()
         };
         self.client.write(Verb::HoldSlot(hold)).await.map(|_| ())
+    }
+
+    /// Whether the node has reported the end of all its tasks in the held slots. Until then, a container
+    /// that does not run may be one that the engine is starting.
+    async fn have_ended(&self, node_id: &str) -> Result<bool> {
+        for slot in &self.slots {
+            let here = vec![term("service", &slot.service), term("node", node_id)];
+            let tasks = match self.client.tasks(here).await {
+                Ok(tasks) => tasks,
+                // The manager or its leader is being replaced.
+                Err(error) if error.is_retryable() => return Ok(false),
+                Err(error) => return Err(error),
+            };
+            if tasks
+                .iter()
+                .any(|t| t.slot == slot.slot && !t.is_terminal())
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Renews the holds; returns when one is lost, and never if there is none.

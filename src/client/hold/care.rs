@@ -108,13 +108,17 @@ impl<'a> Care<'a> {
         }
         let deadline = Instant::now() + STOP_TIMEOUT;
         let stopped = async {
-            while self.look().await?.iter().any(|used| used.running) {
+            loop {
+                let have_ended = self.holds.have_ended(&held.node_id).await?;
+                let uses = self.look().await?;
+                if have_ended && !uses.iter().any(|used| used.running) {
+                    return Ok(());
+                }
                 if Instant::now() > deadline {
                     return Err(Error::new(Code::Timeout, "the tasks do not stop"));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-            Ok(())
         };
         tokio::select! {
             stopped = stopped => stopped,

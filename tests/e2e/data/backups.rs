@@ -1,10 +1,13 @@
 //! Backups of volumes as files: complete, refused if they are torn, and made on a schedule.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use super::volumes::SLOT;
 use crate::lab::{IMAGE, Lab};
+use crate::view::CONVERGE;
+use crate::wait::eventually;
 
 #[test]
 fn a_volume_comes_back_whole_and_a_torn_backup_changes_nothing() {
@@ -66,6 +69,8 @@ fn a_volume_comes_back_whole_and_a_torn_backup_changes_nothing() {
     lab.until_running(1, "web", 1);
     assert_eq!(exec(look), before);
 
+    a_task_that_is_starting_ends_before_the_copy(&lab, folder.path());
+
     // To a volume that does not exist yet, on a chosen node, through a pipe.
     let copy = format!("{}/copy", lab.name(2));
     let restore = lab.skep_command(1, &["volume", "restore", &copy]);
@@ -99,4 +104,33 @@ fn a_volume_comes_back_whole_and_a_torn_backup_changes_nothing() {
     );
     missing.expect_refusal(1, &["no such volume"]);
     assert!(!Path::new(&path("x")).exists());
+}
+
+/// Each backup meets the task that the one before has let start, whose container does not run yet.
+fn a_task_that_is_starting_ends_before_the_copy(lab: &Lab, folder: &Path) {
+    let not_ended = || -> BTreeSet<String> {
+        let format = "{{.ID}} {{.CurrentState}}";
+        let tasks = lab.ok(1, &["service", "ps", "--format", format, "web"]);
+        let states = [
+            "Assigned",
+            "Accepted",
+            "Preparing",
+            "Ready",
+            "Starting",
+            "Running",
+        ];
+        let tasks = tasks.lines().filter_map(|line| line.split_once(' '));
+        let tasks = tasks.filter(|(_, state)| states.iter().any(|s| state.starts_with(s)));
+        tasks.map(|(id, _)| id.to_owned()).collect()
+    };
+    for round in 0..4 {
+        let before = eventually(CONVERGE, "the slot has a task", || {
+            let tasks = not_ended();
+            (!tasks.is_empty()).then_some(tasks).ok_or("none")
+        });
+        let file = folder.join(format!("{round}.tar.zst"));
+        let backup = ["volume", "backup", "--no-encryption", "--stop", "data-1"];
+        lab.ok(1, &[&backup[..], &[file.to_str().unwrap()]].concat());
+        assert!(not_ended().is_disjoint(&before), "{before:?} went on");
+    }
 }
