@@ -14,9 +14,9 @@ use crate::ui::{Ui, human};
 
 /// Explain why tasks are, or are not, where they should be
 ///
-/// Without an argument, lists every problem in the swarm: services that lack tasks, failed
-/// updates, nodes that are down or whose engine does not answer, unreachable managers. The exit
-/// status is then 0 if there are no problems and 1 if there are.
+/// Without an argument, lists every problem in the swarm: services that lack tasks, crash loops,
+/// failed updates, nodes that are down or whose engine does not answer, unreachable managers. The
+/// exit status is then 0 if there are no problems and 1 if there are.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
