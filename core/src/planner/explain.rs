@@ -355,11 +355,16 @@ fn companion_notes(task: &Task) -> impl Iterator<Item = Note> {
     })
 }
 
+/// Returns a task's state, with its error if it has one.
+pub(super) fn outcome(task: &Task) -> String {
+    match task.status.as_ref().map_or("", |s| s.error.as_str()) {
+        "" => task.state().word().to_owned(),
+        error => format!("{} ({error})", task.state().word()),
+    }
+}
+
 fn waits_for(world: &World, service: &Service, task: &Task, before: &Task, now: Nanos) -> String {
-    let was = match before.status.as_ref().map_or("", |s| s.error.as_str()) {
-        "" => before.state().word().to_owned(),
-        error => format!("{} ({error})", before.state().word()),
-    };
+    let was = outcome(before);
     if task.start_at_ns > now {
         let wait = span(task.start_at_ns - now);
         return match task.restarts.as_ref().map_or(0, RestartHistory::times) {

@@ -1,11 +1,10 @@
 //! Explains crash loops. Their tasks run for some of the time, so the number of running ones does
 //! not show them.
 
-use skep_proto::names::Words;
 use skep_proto::v1::{Service, Task, TaskState};
 
 use super::backoff::{PATIENT, may_fail_again};
-use super::explain::{Note, about};
+use super::explain::{Note, about, outcome};
 use super::restart;
 use super::slot::records;
 use crate::state::{Nanos, SlotKey, World};
@@ -23,14 +22,8 @@ pub(super) fn note(world: &World, service: &Service, task: &Task, now: Nanos) ->
     }
     let records = records(world, &SlotKey::of(task));
     // The task history may be too short to have it.
-    let last = records.iter().rfind(|t| !t.is_live()).map(|last| {
-        let state = last.state().word();
-        match last.status.as_ref().map_or("", |s| s.error.as_str()) {
-            "" => format!(", last: {state}"),
-            error => format!(", last: {state} ({error})"),
-        }
-    });
-    let last = last.unwrap_or_default();
+    let last = records.iter().rfind(|t| !t.is_live());
+    let last = last.map_or_else(String::new, |last| format!(", last: {}", outcome(last)));
     let text = format!("runs again, but failed {times} times in a row{last}");
     Some(about(task, text))
 }
