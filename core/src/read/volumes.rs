@@ -1,11 +1,14 @@
 //! Which service and slot each volume on a node belongs to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::Result;
 use skep_proto::names::EPHEMERAL_LABEL;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{BackupStatus, FilterTerm, Node, Service, TaskSpec, Volume, VolumeUse};
+use skep_proto::v1::{
+    BackupStatus, FilterTerm, Mount, MountType, Node, Service, TaskSpec, Template, Volume,
+    VolumeUse,
+};
 
 use super::filter::Terms;
 use crate::planner::volume_backups;
@@ -81,27 +84,51 @@ pub fn own(world: &World, node: &Node) -> BTreeMap<String, VolumeUse> {
 
 /// Returns the slot's own volumes, by name, as they are called on this node.
 pub fn of_slot(service: &Service, slot: u64, node: &Node) -> BTreeMap<String, VolumeUse> {
-    let task = service.current_template().and_then(|t| t.task.as_ref());
-    let containers = task.into_iter().flat_map(TaskSpec::containers);
-    let mounts = containers.flat_map(|c| &c.mounts);
-    let own = mounts.filter(|mount| is_per_slot(mount));
-    own.filter_map(|mount| {
-        let name = name_on(service, slot, node, &mount.source);
-        let used = VolumeUse {
-            target: mount.target.clone(),
-            service_id: service.id().to_owned(),
-            service_name: service.name().to_owned(),
-            slot,
-            ..VolumeUse::default()
+    let own = mounts(service.current_template()).filter(|mount| is_per_slot(mount));
+    own.filter_map(|mount| use_of(service, slot, node, mount))
+        .collect()
+}
+
+/// Returns the volumes, by name, of the node's tasks that have not ended. The engine knows nothing of
+/// a task until its container is created, which may be after a long pull.
+fn of_tasks(world: &World, node: &Node) -> Vec<(String, VolumeUse)> {
+    let mut found = Vec::new();
+    for task in world.tasks_on_node(node.id()) {
+        let service = world.service(&task.service_id);
+        let Some(service) = service.filter(|_| !task.is_terminal()) else {
+            continue;
         };
-        Some((name?, used))
-    })
-    .collect()
+        let mounts = mounts(service.template(task.template_version));
+        let volumes = mounts.filter(|mount| mount.r#type() == MountType::Volume);
+        found.extend(volumes.filter_map(|mount| use_of(service, task.slot, node, mount)));
+    }
+    found
+}
+
+fn mounts(template: Option<&Template>) -> impl Iterator<Item = &Mount> {
+    let task = template.and_then(|t| t.task.as_ref());
+    let containers = task.into_iter().flat_map(TaskSpec::containers);
+    containers.flat_map(|c| &c.mounts)
+}
+
+/// Returns the name of a mount's volume on a node, and its use by a slot without a container.
+fn use_of(service: &Service, slot: u64, node: &Node, mount: &Mount) -> Option<(String, VolumeUse)> {
+    let used = VolumeUse {
+        target: mount.target.clone(),
+        service_id: service.id().to_owned(),
+        service_name: service.name().to_owned(),
+        slot,
+        ..VolumeUse::default()
+    };
+    Some((name_on(service, slot, node, &mount.source)?, used))
 }
 
 /// Adds the services and slots, and the scheduled backups, to the volumes that a node reports.
 pub fn annotate(world: &World, node: &Node, volumes: &mut [Volume]) {
-    let mut own = own(world, node);
+    let mut expected: BTreeMap<String, Vec<VolumeUse>> = BTreeMap::new();
+    for (name, used) in own(world, node).into_iter().chain(of_tasks(world, node)) {
+        expected.entry(name).or_default().push(used);
+    }
     let here = volume_backups::on(world, Some(node.id()));
     let backups: BTreeMap<String, &BackupStatus> = here.map(|of| (of.volume, of.status)).collect();
     for volume in volumes {
@@ -113,21 +140,17 @@ pub fn annotate(world: &World, node: &Node, volumes: &mut [Volume]) {
                 used.slot = task.slot;
             }
         }
-        let Some(slot) = own.remove(&volume.name) else {
-            continue;
-        };
-        let is_its = |used: &VolumeUse| {
-            (used.service_id.as_str(), used.slot) == (slot.service_id.as_str(), slot.slot)
-        };
-        if !volume.uses.iter().any(is_its) {
-            volume.uses.push(slot);
-        }
+        let slot = |used: &VolumeUse| (used.service_id.clone(), used.slot);
+        let mut known: BTreeSet<_> = volume.uses.iter().map(slot).collect();
+        let expected = expected.remove(&volume.name).into_iter().flatten();
+        let missing = expected.filter(|used| known.insert(slot(used)));
+        volume.uses.extend(missing);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::{Mount, MountType, SlotHome, TaskState};
+    use skep_proto::v1::{SlotHome, TaskState};
 
     use super::*;
     use crate::testing::{NODE, Swarm, container, create};
@@ -211,5 +234,37 @@ mod tests {
             uses.map(|used| used.slot).collect()
         };
         assert_eq!(volumes.each_ref().map(slots), [vec![2], vec![3], vec![2]]);
+    }
+
+    #[test]
+    fn a_task_uses_its_volume_before_it_has_a_container() {
+        let mut swarm = Swarm::founded();
+        swarm.ok(create(container(|container| {
+            container.mounts = vec![Mount {
+                r#type: MountType::Volume.into(),
+                source: "shared".into(),
+                target: "/data".into(),
+                ..Mount::default()
+            }];
+        })));
+        let name = swarm.world.services().next().unwrap().name().to_owned();
+        swarm.place("t1", &name, 1, NODE, TaskState::Running);
+        swarm.place("t2", &name, 2, NODE, TaskState::Preparing);
+        swarm.place("t3", &name, 3, NODE, TaskState::Failed);
+        swarm.place("t4", &name, 4, "other", TaskState::Preparing);
+        let mut volumes = ["shared", "unused"].map(|name| Volume {
+            name: name.into(),
+            ..Volume::default()
+        });
+        volumes[0].uses.push(VolumeUse {
+            task_id: "t1".into(),
+            running: true,
+            ..VolumeUse::default()
+        });
+        annotate(&swarm.world, &swarm.node(NODE), &mut volumes);
+        let uses = volumes[0].uses.iter();
+        let uses: Vec<_> = uses.map(|used| (used.slot, used.running)).collect();
+        assert_eq!(uses, [(1, true), (2, false)]);
+        assert_eq!(volumes[1].uses, []);
     }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use skep_proto::v1::reach::What;
-use skep_proto::v1::{ExecCommand, VolumeUse};
+use skep_proto::v1::{ExecCommand, Task, VolumeUse};
 use skep_proto::{Code, Error, Result};
 
 use super::Holds;
-use crate::client::{Client, ContainerMessage, HeldVolume};
+use crate::client::{Client, ContainerMessage, HeldVolume, term};
 
 /// Timeout for the end of the tasks, whose own grace period may be long.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -81,8 +81,10 @@ impl<'a> Care<'a> {
         let Some(held) = self.held.clone() else {
             return Ok(());
         };
+        // Tasks may have come and gone during the command, or a prompt for the passphrase.
+        let uses = self.look().await?;
         let mut slots = BTreeSet::new();
-        for used in &held.volume.uses {
+        for used in &uses {
             if used.service_id.is_empty() {
                 if used.running {
                     return Err(Error::precondition(format!(
@@ -100,7 +102,10 @@ impl<'a> Care<'a> {
             let runs = |other: &VolumeUse| {
                 other.running && (&other.service_id, other.slot) == (&used.service_id, used.slot)
             };
-            let is_running = held.volume.uses.iter().any(runs);
+            let is_running = uses.iter().any(runs);
+            if !is_running && self.has_left(used, &held.node_id).await {
+                continue;
+            }
             let added = self.holds.add(used, &held.node_id).await;
             if is_running {
                 added?;
@@ -124,6 +129,20 @@ impl<'a> Care<'a> {
             stopped = stopped => stopped,
             lost = self.holds.keep() => Err(lost),
         }
+    }
+
+    /// Whether the slot runs on another node, and has left only containers of ended tasks on this one.
+    /// In doubt it has not, because a slot that is stopped needlessly costs less than a torn copy.
+    async fn has_left(&self, used: &VolumeUse, node_id: &str) -> bool {
+        // A hold on a global service is for one node only.
+        if used.slot == 0 {
+            return false;
+        }
+        let tasks = self.client.tasks(vec![term("service", &used.service_id)]);
+        let mut tasks = tasks.await.unwrap_or_default();
+        tasks.retain(|task| task.slot == used.slot && !task.is_terminal());
+        let is_elsewhere = |task: &Task| task.is_placed() && task.node_id != node_id;
+        !tasks.is_empty() && tasks.iter().all(is_elsewhere)
     }
 
     /// Returns what uses the volume now.

@@ -70,6 +70,7 @@ fn a_volume_comes_back_whole_and_a_torn_backup_changes_nothing() {
     assert_eq!(exec(look), before);
 
     a_task_that_is_starting_ends_before_the_copy(&lab, folder.path());
+    a_slot_that_has_left_the_node_is_not_stopped(&lab, folder.path());
 
     // To a volume that does not exist yet, on a chosen node, through a pipe.
     let copy = format!("{}/copy", lab.name(2));
@@ -133,4 +134,29 @@ fn a_task_that_is_starting_ends_before_the_copy(lab: &Lab, folder: &Path) {
         lab.ok(1, &[&backup[..], &[file.to_str().unwrap()]].concat());
         assert!(not_ended().is_disjoint(&before), "{before:?} went on");
     }
+}
+
+/// The container of the slot's last task still has the volume of the node that it has left.
+fn a_slot_that_has_left_the_node_is_not_stopped(lab: &Lab, folder: &Path) {
+    let on = |host| format!("node.hostname=={}", lab.name(host));
+    let mount = "type=volume,source=shared,target=/data";
+    lab.create("moved", 1, &["--mount", mount, "--constraint", &on(1)]);
+    let elsewhere = ["--constraint-rm", &on(1), "--constraint-add", &on(2)];
+    lab.ok(
+        1,
+        &[&["service", "update"][..], &elsewhere, &["moved"]].concat(),
+    );
+    let volume = format!("{}/shared", lab.name(1));
+    assert!(lab.ok(1, &["volume", "inspect", &volume]).contains("moved"));
+    let running = || {
+        lab.ok(
+            1,
+            &["service", "ps", "-qf", "desired-state=running", "moved"],
+        )
+    };
+    let before = running();
+    let file = folder.join("shared.tar.zst");
+    let backup = ["volume", "backup", "--no-encryption", "--stop", &volume];
+    lab.ok(1, &[&backup[..], &[file.to_str().unwrap()]].concat());
+    assert_eq!(running(), before);
 }
