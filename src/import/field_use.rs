@@ -22,6 +22,10 @@ pub enum Step {
 pub struct FieldUse {
     /// Whether the deserialized struct has a field for this node.
     is_field: Cell<bool>,
+    /// Whether the deserialized type has skipped this node.
+    is_ignored: Cell<bool>,
+    /// Whether this node, or one inside it, could not be deserialized.
+    has_failed: Cell<bool>,
     was_asked: Cell<bool>,
     /// Whether the report omits everything inside this node.
     is_settled: Cell<bool>,
@@ -45,6 +49,35 @@ impl FieldUse {
         let place = Rc::<Self>::default();
         self.inner.borrow_mut().push((step, place.clone()));
         place
+    }
+
+    /// Returns the path of the value at which deserializing failed, such as `parts[1].size`.
+    pub fn failure(self: Rc<Self>) -> String {
+        let (mut path, mut place) = (String::new(), self);
+        loop {
+            let last = place.inner.borrow().last().cloned();
+            let Some((step, inner)) = last.filter(|(_, inner)| inner.has_failed.get()) else {
+                return if path.is_empty() { ".".into() } else { path };
+            };
+            path = match step {
+                Step::Key(key) if path.is_empty() => key,
+                Step::Key(key) => format!("{path}.{key}"),
+                Step::Item(index) => format!("{path}[{index}]"),
+            };
+            place = inner;
+        }
+    }
+
+    /// Collects the paths of keys that the deserialized type has no field for.
+    pub fn ignored(&self, path: &mut Vec<Step>, found: &mut Vec<Vec<Step>>) {
+        if self.is_ignored.get() {
+            found.push(path.clone());
+        }
+        for (step, place) in self.inner.borrow().iter() {
+            path.push(step.clone());
+            place.ignored(path, found);
+            path.pop();
+        }
     }
 
     /// Collects the paths of unread fields, without descending into them.
@@ -139,6 +172,9 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
 }
 
 /// Value with its node; deserializing it builds the tree of nodes.
+///
+/// Each deserializer that wraps it, or that it hands a visitor to, is compiled anew for every type of
+/// every manifest. It therefore records skipped keys and failures itself.
 #[derive(Debug, Clone)]
 pub struct Placed<'a> {
     value: &'a Value,
@@ -158,7 +194,10 @@ impl<'a> Placed<'a> {
 
     fn read<'de, S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
         FIELD_USE.with_borrow_mut(|place| place.clone_from(&self.place));
-        seed.deserialize(self)
+        let place = self.place.clone();
+        let read = seed.deserialize(self);
+        place.has_failed.set(read.is_err());
+        read
     }
 }
 
@@ -176,8 +215,16 @@ impl<'de> Deserializer<'de> for Placed<'_> {
                 entries: entries.iter(),
                 next: None,
             }),
-            scalar => scalar.clone().deserialize_any(visitor),
+            Value::Null => visitor.visit_unit(),
+            Value::Bool(value) => visitor.visit_bool(*value),
+            Value::Number(number) => number.deserialize_any(visitor),
+            Value::String(text) => visitor.visit_str(text),
         }
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.place.is_ignored.set(true);
+        visitor.visit_unit()
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -207,7 +254,7 @@ impl<'de> Deserializer<'de> for Placed<'_> {
 
     forward_to_deserialize_any! {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf
-        unit unit_struct seq tuple tuple_struct map struct identifier ignored_any
+        unit unit_struct seq tuple tuple_struct map struct identifier
     }
 }
 

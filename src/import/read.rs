@@ -7,7 +7,6 @@ use std::rc::Rc;
 
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_ignored::Path;
 use serde_json::Value;
 use skep_proto::{Error, Result};
 
@@ -107,18 +106,12 @@ impl Objects {
     pub fn read<T: DeserializeOwned>(&mut self, value: &Value, who: &str) -> Result<T> {
         // Docker writes null for an absent value.
         let value = said(value.clone());
-        let place = Rc::default();
-        let mut ignored = Vec::new();
-        let mut note = |path: Path<'_>| {
-            let mut steps = Vec::new();
-            follow(&path, &mut steps);
-            ignored.push(steps);
-        };
-        let reader = serde_ignored::Deserializer::new(Placed::root(&value, &place), &mut note);
-        let object = serde_path_to_error::deserialize(reader).map_err(|error| {
-            let path = error.path().to_string();
-            Error::invalid(who, format!("{path}: {}", error.into_inner()))
+        let place: Rc<FieldUse> = Rc::default();
+        let object = T::deserialize(Placed::root(&value, &place)).map_err(|error| {
+            Error::invalid(who, format!("{}: {error}", place.clone().failure()))
         })?;
+        let mut ignored = Vec::new();
+        place.ignored(&mut Vec::new(), &mut ignored);
         self.0.push(Reading {
             who: who.to_owned(),
             value,
@@ -137,23 +130,6 @@ impl Objects {
                 left_out(&reading.value, &steps, &reading.who, known, remarks);
             }
         }
-    }
-}
-
-fn follow(path: &Path<'_>, steps: &mut Vec<Step>) {
-    match path {
-        Path::Root => {}
-        Path::Seq { parent, index } => {
-            follow(parent, steps);
-            steps.push(Step::Item(*index));
-        }
-        Path::Map { parent, key } => {
-            follow(parent, steps);
-            steps.push(Step::Key(key.clone()));
-        }
-        Path::Some { parent }
-        | Path::NewtypeStruct { parent }
-        | Path::NewtypeVariant { parent } => follow(parent, steps),
     }
 }
 
