@@ -72,7 +72,7 @@ fn ask_for_a_part(lab: &Lab, host: usize, image_id: &str, credentials: &Credenti
 }
 
 /// Returns the certificate, key and root certificate of a host.
-fn credentials(lab: &Lab, host: usize) -> Credentials {
+pub fn credentials(lab: &Lab, host: usize) -> Credentials {
     let file = |name: &str| certificate_file(lab, host, name);
     Credentials::from_pem(
         &file("swarm-node.crt"),

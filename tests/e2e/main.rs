@@ -39,6 +39,7 @@ mod files;
 mod firewalls;
 mod follow_image;
 mod forming;
+mod guards;
 mod hosts;
 mod identity;
 mod images;
