@@ -7,7 +7,7 @@ use crate::cli::each::Each;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
-/// Remove volumes that no container and no slot uses
+/// Remove volumes that no container uses and no slot owns
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "remove")]
 pub struct Args {
