@@ -1,4 +1,4 @@
-//! What nodes and containers wrote does nothing on the operator's machine.
+//! Text and files of nodes and containers have no effect on the machine that shows or copies them.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
