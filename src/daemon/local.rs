@@ -148,6 +148,8 @@ pub(super) fn not_a_manager(in_a_swarm: bool) -> Error {
     }
 }
 
+// Methods name `BoxStream` and not `Self::…Stream`: for each that does, the compiler proves anew that
+// the whole host is `Send` and `Sync`, which takes about a second.
 #[tonic::async_trait]
 impl Control for Gate {
     type WatchStream = BoxStream<Event>;
@@ -174,7 +176,7 @@ impl Control for Gate {
         self.0.control().await?.mark(request).await
     }
 
-    async fn watch(&self, request: Request<WatchRequest>) -> Answer<Self::WatchStream> {
+    async fn watch(&self, request: Request<WatchRequest>) -> Answer<BoxStream<Event>> {
         let stream = self.0.control().await?.watch(request).await?;
         Ok(stream.map_into())
     }
@@ -198,12 +200,15 @@ impl Control for Gate {
         self.0.control().await?.check_rights(request).await
     }
 
-    async fn logs(&self, request: Request<LogsRequest>) -> Answer<Self::LogsStream> {
+    async fn logs(&self, request: Request<LogsRequest>) -> Answer<BoxStream<LogsResponse>> {
         let stream = self.0.control().await?.logs(request).await?;
         Ok(stream.map_into())
     }
 
-    async fn reach(&self, request: Request<Streaming<ReachRequest>>) -> Answer<Self::ReachStream> {
+    async fn reach(
+        &self,
+        request: Request<Streaming<ReachRequest>>,
+    ) -> Answer<BoxStream<ReachResponse>> {
         let stream = self.0.control().await?.reach(request).await?;
         Ok(stream.map_into())
     }
@@ -230,17 +235,17 @@ impl Control for Gate {
         self.0.control().await?.get_unlock_key(request).await
     }
 
-    async fn backup(&self, request: Request<BackupRequest>) -> Answer<Self::BackupStream> {
+    async fn backup(&self, request: Request<BackupRequest>) -> Answer<BoxStream<BackupPart>> {
         let stream = self.0.control().await?.backup(request).await?;
         Ok(stream.map_into())
     }
 
-    async fn audit(&self, request: Request<AuditRequest>) -> Answer<Self::AuditStream> {
+    async fn audit(&self, request: Request<AuditRequest>) -> Answer<BoxStream<AuditResponse>> {
         let stream = self.0.control().await?.audit(request).await?;
         Ok(stream.map_into())
     }
 
-    async fn volumes(&self, request: Request<VolumesRequest>) -> Answer<Self::VolumesStream> {
+    async fn volumes(&self, request: Request<VolumesRequest>) -> Answer<BoxStream<NodeVolumes>> {
         let stream = self.0.control().await?.volumes(request).await?;
         Ok(stream.map_into())
     }
@@ -248,7 +253,7 @@ impl Control for Gate {
     async fn move_volume(
         &self,
         request: Request<MoveVolumeRequest>,
-    ) -> Answer<Self::MoveVolumeStream> {
+    ) -> Answer<BoxStream<VolumeMoved>> {
         let stream = self.0.control().await?.move_volume(request).await?;
         Ok(stream.map_into())
     }
@@ -259,7 +264,7 @@ impl Images for Gate {
     type ListStream = BoxStream<NodeImages>;
     type PushStream = BoxStream<PushedImage>;
 
-    async fn list(&self, request: Request<ListImagesRequest>) -> Answer<Self::ListStream> {
+    async fn list(&self, request: Request<ListImagesRequest>) -> Answer<BoxStream<NodeImages>> {
         let stream = self.0.images().await?.list(request).await?;
         Ok(stream.map_into())
     }
@@ -268,7 +273,7 @@ impl Images for Gate {
         self.0.images().await?.resolve(request).await
     }
 
-    async fn push(&self, request: Request<PushImageRequest>) -> Answer<Self::PushStream> {
+    async fn push(&self, request: Request<PushImageRequest>) -> Answer<BoxStream<PushedImage>> {
         let stream = self.0.images().await?.push(request).await?;
         Ok(stream.map_into())
     }
