@@ -419,6 +419,15 @@ impl Said {
         Self::of_with_stdin(command)
     }
 
+    /// Runs `command` to its end on a terminal, without colours.
+    pub fn on_terminal(command: &Command) -> Self {
+        let line = format!("{command:?}");
+        let mut script = Command::new("script");
+        script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+        script.env("NO_COLOR", "1");
+        Self::of(script)
+    }
+
     /// Runs `command` to its end, with its configured stdin.
     pub fn of_with_stdin(mut command: Command) -> Self {
         let shown = format!("{command:?}");

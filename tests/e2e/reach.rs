@@ -3,7 +3,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use crate::docker::noise;
 use crate::lab::{IMAGE, Lab, Said, through};
@@ -64,10 +64,7 @@ fn a_container_is_reached_from_any_manager(lab: &Lab) {
         2,
         &["service", "exec", "-it", "web", "sh", "-c", "echo tty"],
     );
-    let line = format!("{skep:?}");
-    let mut script = Command::new("script");
-    script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
-    let said = Said::of(script);
+    let said = Said::on_terminal(&skep);
     said.expect_ok("exec -it");
     // The outer terminal also echoes the end of its own input.
     assert!(said.out.contains("tty\r\n"), "{said}");

@@ -51,12 +51,8 @@ pub async fn escape_sequences_stay_text(manager: &Manager<'_>) {
 
 /// Returns what a command shows on a terminal, without colours. A pipe gets the data unchanged.
 fn on_terminal(command: &Command) -> String {
-    let mut script = Command::new("script");
-    let line = format!("{command:?}");
-    script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
-    script.env("NO_COLOR", "1");
-    let said = Said::of(script);
-    said.expect_ok(&line);
+    let said = Said::on_terminal(command);
+    said.expect_ok(&format!("{command:?}"));
     said.out
 }
 
