@@ -22,18 +22,24 @@ pub struct Dockerd {
     child: Option<Child>,
 }
 
-/// Returns whether an engine can be run here; prints a warning if not.
+/// Returns whether an engine can be run here. If not, prints a warning, or fails under CI.
 pub fn is_possible() -> bool {
     let root = nix::unistd::geteuid().is_root();
     let dockerd = Path::new("/usr/sbin/dockerd").exists();
     let busybox = Path::new("/bin/busybox").exists();
-    if !(root && dockerd && busybox) {
-        eprintln!(
-            "SKIPPED: this test runs a Docker Engine of its own and needs root (here: {root}), \
-             /usr/sbin/dockerd (here: {dockerd}) and a static /bin/busybox (here: {busybox})"
-        );
+    if root && dockerd && busybox {
+        return true;
     }
-    root && dockerd && busybox
+    let why = format!(
+        "this test runs a Docker Engine of its own and needs root (here: {root}), \
+         /usr/sbin/dockerd (here: {dockerd}) and a static /bin/busybox (here: {busybox})"
+    );
+    assert!(
+        std::env::var_os("CI").is_none(),
+        "CI runs every test, and {why}"
+    );
+    eprintln!("SKIPPED: {why}");
+    false
 }
 
 impl Dockerd {
