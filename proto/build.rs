@@ -47,7 +47,31 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".skep.v1.ReachRequest.data")
         .bytes(".skep.v1.ReachData.data")
         .compile_fds(descriptors)?;
+    let generated = out.join("skep.v1.rs");
+    let code = std::fs::read_to_string(&generated)?;
+    std::fs::write(generated, with_stubs(&code))?;
     Ok(())
+}
+
+/// Gives every method of the server traits a default body that answers `Unimplemented`. Tonic's
+/// `generate_default_stubs` would also drop the associated stream types, which implementers name.
+fn with_stubs(code: &str) -> String {
+    const BODY: &str = r#" { Err(tonic::Status::unimplemented("this server lacks the method")) }"#;
+    let mut stubbed = String::with_capacity(code.len());
+    let mut in_signature = false;
+    for line in code.lines() {
+        // The methods of clients begin with `pub`.
+        in_signature |= line.trim_start().starts_with("async fn ");
+        match line.strip_suffix(';').filter(|_| in_signature) {
+            Some(end) => {
+                stubbed.extend([end, BODY]);
+                in_signature = false;
+            }
+            None => stubbed.push_str(line),
+        }
+        stubbed.push('\n');
+    }
+    stubbed
 }
 
 /// Returns three tables for `src/access/nested.rs`: for each type of message its fields that contain
