@@ -5,6 +5,25 @@
 //! neither tokio nor gRPC.
 //!
 //! Does not depend on manager, worker or command line, since all of them use it.
+//!
+//! # Compatibility
+//!
+//! Public items keep their paths and signatures in later releases, but the protocol grows. Code that
+//! follows these rules keeps compiling:
+//!
+//! | a release may add | so write |
+//! | --- | --- |
+//! | a field to a message | `Heartbeat { sequence, ..Default::default() }`, and `..` in patterns |
+//! | a variant to an enum or a `oneof` | a wildcard arm, `_ => …`, in every `match` |
+//! | a method to a service | only the methods that you serve; the others answer `Unimplemented` |
+//!
+//! The rule for variants also holds for the enums of `skep_core` that grow with the protocol:
+//! `state::Changed`, and the planner's `Reason` and `Because`.
+//!
+//! A method that streams its response has an associated type in the server trait, which stable Rust
+//! cannot give a default. So a new one must go into a new service, or become a variant in the
+//! messages of an existing stream, as in `Reach`. `tests/public_api` in the repository checks all this
+//! against the paths and traits of earlier releases.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
