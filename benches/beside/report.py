@@ -71,8 +71,10 @@ def rows(kept):
     found = {}
     for step in dict.fromkeys([*theirs, *ours]):
         skep, swarm = ours.get(step, []), theirs.get(step, [])
-        # What the engines do by themselves is no merit of either system.
-        times = "–" if "straight at the engines" in step else ratio(swarm, skep)
+        # What the engines do by themselves is no merit of either system. Swarm's daemon includes the
+        # engine and Skep's does not, so their memory cannot be compared.
+        has_ratio = "straight at the engines" not in step and "resident" not in step
+        times = ratio(swarm, skep) if has_ratio else "–"
         found[step] = [mark(figure(skep), step not in kept["development"]), figure(swarm), times]
     return found
 

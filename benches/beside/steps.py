@@ -100,7 +100,7 @@ def host_lost(system, rounds):
         system.healthy()
         system.remove(leader, ["lost"])
         system.lab.until_running("lost", 0)
-    return {"host lost: its replicas run elsewhere, s": figures}
+    return {"host lost, restart delay 0: its replicas run elsewhere, s": figures}
 
 
 def create(system, count, rounds):
