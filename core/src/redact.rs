@@ -17,7 +17,8 @@ pub fn object(mut object: Object) -> Object {
             object::Object::Node(_)
             | object::Object::Task(_)
             | object::Object::Config(_)
-            | object::Object::Network(_),
+            | object::Object::Network(_)
+            | object::Object::Volume(_),
         )
         | None => {}
     }

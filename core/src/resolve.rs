@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_proto::objects::{Filed, Identified};
-use skep_proto::v1::{Config, Network, Node, Secret, Service, Task};
+use skep_proto::v1::{Config, Network, Node, Secret, Service, SwarmVolume, Task};
 use skep_proto::{Code, Error, Result};
 
 use crate::state::World;
@@ -56,6 +56,13 @@ pub fn config<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Config>> 
     one("config", reference, matches.collect(), |c| {
         c.name().to_owned()
     })
+}
+
+/// Returns the volume with exactly this name, as engines know no other way to refer to one.
+pub fn volume<'a>(world: &'a World, name: &str) -> Result<&'a Arc<SwarmVolume>> {
+    not_empty("volume", name)?;
+    let found = world.volume(name);
+    found.ok_or_else(|| Error::not_found("volume", name))
 }
 
 /// Returns the network that `reference` refers to. One that was removed and waits for its

@@ -44,7 +44,7 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/skep.bi
 
 /// Newest level of the replicated state that this version knows (`core/src/level` has the fields and
 /// verbs of each level). Raised with the first new one after a release.
-pub const LEVEL: u32 = 2;
+pub const LEVEL: u32 = 3;
 
 #[cfg(feature = "transport")]
 pub mod access;
@@ -75,5 +75,6 @@ pub mod transport;
 #[cfg(feature = "transport")]
 pub mod turns;
 pub mod unlock;
+pub mod volumes;
 
 pub use error::{Code, Error, Result};

@@ -3,7 +3,8 @@
 use crate::v1::{
     Availability, CompanionKind, Concurrency, Condition, ContextRole, EndpointMode, FailureAction,
     Kind, MissedRuns, NodeState, PlacementStrategy, PortMode, PortProtocol, Reachability,
-    RestartCondition, Role, TaskState, UpdateOrder, WhenBack, planned_task, update_status,
+    RestartCondition, Role, TaskState, UpdateOrder, VolumeKind, WhenBack, planned_task,
+    update_status, volume_copy,
 };
 
 /// Docker's label for the stack's name, on services, secrets and configs.
@@ -100,6 +101,14 @@ words! {
     Kind {
         Unspecified => "object", Cluster => "swarm", Node => "node", Service => "service",
         Task => "task", Secret => "secret", Config => "config", Network => "network",
+        Volume => "volume",
+    }
+    VolumeKind {
+        Unspecified => "default", Single => "single", PerNode => "per-node", Shared => "shared",
+    }
+    volume_copy::State {
+        Current => "current", Outdated => "outdated", Incoming => "incoming",
+        Previous => "previous", Discarded => "discarded",
     }
     PlacementStrategy { Unspecified => "default", Spread => "spread", Binpack => "binpack" }
     Concurrency { Forbid => "forbid", Replace => "replace", Allow => "allow" }

@@ -3,7 +3,7 @@
 use crate::v1::{
     Availability, Cluster, Config, ContainerSpec, FileSpec, Kind, Meta, Network, NetworkAddress,
     Node, NodeDescription, NodeState, Object, PortConfig, Resources, RestartHistory, Secret,
-    Service, ServiceSpec, Task, TaskSpec, TaskState, TaskStatus, Template, object,
+    Service, ServiceSpec, SwarmVolume, Task, TaskSpec, TaskState, TaskStatus, Template, object,
     service_spec::Mode,
 };
 
@@ -48,14 +48,14 @@ macro_rules! identified {
 
         impl From<$type> for Object {
             fn from(value: $type) -> Self {
-                Object { object: Some(object::Object::$type(value)) }
+                Object { object: Some(object::Object::$kind(value)) }
             }
         }
     )+};
 }
 
 identified!(Cluster => Cluster, Node => Node, Service => Service, Task => Task,
-    Secret => Secret, Config => Config, Network => Network);
+    Secret => Secret, Config => Config, Network => Network, SwarmVolume => Volume);
 
 impl Task {
     /// Returns the state that the node reported last, or that the managers set.
@@ -354,6 +354,7 @@ impl Object {
             object::Object::Secret(s) => s.id(),
             object::Object::Config(c) => c.id(),
             object::Object::Network(n) => n.id(),
+            object::Object::Volume(v) => v.id(),
         })
     }
 
@@ -367,6 +368,7 @@ impl Object {
             object::Object::Secret(s) => s.meta.as_mut(),
             object::Object::Config(c) => c.meta.as_mut(),
             object::Object::Network(n) => n.meta.as_mut(),
+            object::Object::Volume(v) => v.meta.as_mut(),
         }
     }
 
@@ -380,6 +382,7 @@ impl Object {
             object::Object::Secret(s) => s,
             object::Object::Config(c) => c,
             object::Object::Network(n) => n,
+            object::Object::Volume(v) => v,
         })
     }
 }

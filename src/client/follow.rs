@@ -170,7 +170,7 @@ impl News {
                 let service = event.attributes.get("service").cloned();
                 self.tasks_of.extend(service);
             }
-            Kind::Cluster | Kind::Secret | Kind::Config | Kind::Unspecified => {}
+            Kind::Cluster | Kind::Secret | Kind::Config | Kind::Volume | Kind::Unspecified => {}
         }
         if self.events.len() >= EVENTS_MAX {
             self.events.remove(0);

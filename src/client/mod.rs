@@ -425,6 +425,7 @@ fn unexpected(wanted: &str, got: Option<&object::Object>) -> Error {
         Some(object::Object::Secret(_)) => "a secret",
         Some(object::Object::Config(_)) => "a config",
         Some(object::Object::Network(_)) => "a network",
+        Some(object::Object::Volume(_)) => "a volume",
         None => "nothing",
     };
     Error::internal(format!("asked for {wanted}, the manager sent {got}"))

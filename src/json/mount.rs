@@ -153,6 +153,7 @@ impl TryFrom<Mount> for v1::Mount {
         let options: Vec<String> = tmpfs.options.iter().map(|words| words.join("=")).collect();
         Ok(Self {
             r#type: kind.into(),
+            volume_kind: 0,
             source: mount.source,
             target: mount.target,
             read_only: mount.read_only,

@@ -36,6 +36,7 @@ fn mount() -> impl Strategy<Value = v1::Mount> {
                 let [read_only, a, b, c, d, no_copy] = flags;
                 v1::Mount {
                     r#type: kind,
+                    volume_kind: 0,
                     source: name.clone(),
                     target: format!("/{name}"),
                     read_only,

@@ -92,7 +92,7 @@ impl Dirty {
                 }
                 Changed::Task(before, after) => self.task(before.as_deref(), after.as_deref()),
                 // Services refer to secrets and configs in their specs, whose changes are observed.
-                Changed::Secret(..) | Changed::Config(..) => {}
+                Changed::Secret(..) | Changed::Config(..) | Changed::Volume(..) => {}
                 Changed::Network(..) => self.let_go = true,
             }
         }

@@ -282,6 +282,8 @@ fn merge(earlier: &mut TaskPatch, later: TaskPatch) {
         generic,
         priority,
         addresses,
+        volumes,
+        fence_after_ns,
     } = later;
     if status.is_some() {
         earlier.status = status;
@@ -310,4 +312,8 @@ fn merge(earlier: &mut TaskPatch, later: TaskPatch) {
     if !addresses.is_empty() {
         earlier.addresses = addresses;
     }
+    if !volumes.is_empty() {
+        earlier.volumes = volumes;
+    }
+    earlier.fence_after_ns = fence_after_ns.or(earlier.fence_after_ns);
 }

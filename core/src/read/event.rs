@@ -156,6 +156,8 @@ fn event(applied: &Applied, changed: &Changed) -> Option<Happened> {
         Changed::Secret(before, after) => file(before.as_deref(), after.as_deref()),
         Changed::Config(before, after) => file(before.as_deref(), after.as_deref()),
         Changed::Network(before, after) => network(before.as_deref(), after.as_deref()),
+        // Docker's clients take events of this type for their engine's.
+        Changed::Volume(..) => None,
     }?;
     let (kind, id) = changed.key();
     if let Changed::Node(Some(_), None) = changed

@@ -31,6 +31,7 @@ pub fn get(world: &World, view: &View, request: &GetRequest) -> Result<Object> {
         Kind::Secret => view.object((**resolve::secret(world, reference)?).clone()),
         Kind::Config => view.object((**resolve::config(world, reference)?).clone()),
         Kind::Network => view.object((**resolve::network(world, reference)?).clone()),
+        Kind::Volume => view.object((**resolve::volume(world, reference)?).clone()),
         Kind::Unspecified => return Err(no_kind()),
     })
 }
@@ -87,6 +88,11 @@ pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListRes
             .into_iter()
             .map(|n| view.object((**n).clone()))
             .collect(),
+        Kind::Volume => {
+            Terms::new(&request.filters, &[])?;
+            let volumes = world.volumes();
+            volumes.map(|v| view.object((**v).clone())).collect()
+        }
         Kind::Unspecified => return Err(no_kind()),
     };
     Ok(ListResponse {
@@ -101,7 +107,7 @@ fn kind(value: i32) -> Result<Kind> {
 
 fn no_kind() -> Error {
     Error::invalid("kind", "is not a kind of object that there is")
-        .hint("it can be swarm, node, service, task, secret, config, network")
+        .hint("it can be swarm, node, service, task, secret, config, network, volume")
 }
 
 fn founded(world: &World) -> Result<&Arc<skep_proto::v1::Cluster>> {

@@ -2,6 +2,7 @@
 
 use ContextRole::{Administrator, Deployer, Operator, Unspecified, Viewer};
 use skep_proto::objects::Filed;
+use skep_proto::v1::change_volume::Action as VolumeAction;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::steer_update::Action;
 use skep_proto::v1::write_request::Verb;
@@ -85,6 +86,14 @@ impl Deed {
             }
             Verb::RebalanceService(verb) => (Deployer, "service rebalance", service(&verb.service)),
             Verb::HoldSlot(verb) => (Operator, "volume hold", service(&verb.service)),
+            Verb::ChangeVolume(verb) => {
+                let (least, action) = of_volume(verb.action.as_ref());
+                (least, action, verb.name.clone())
+            }
+            Verb::RunBackup(verb) if verb.volume.is_empty() => {
+                (Administrator, "swarm backup --now", String::new())
+            }
+            Verb::RunBackup(verb) => (Operator, "volume backup --now", verb.volume.clone()),
             Verb::CreateFile(verb) => (
                 Deployer,
                 of_file(verb.kind(), ["secret create", "config create"]),
@@ -149,6 +158,7 @@ impl Deed {
             | Verb::FollowImage(_)
             | Verb::SetManager(_)
             | Verb::CertificateIssued(_)
+            | Verb::ReportVolume(_)
             | Verb::RecordBackup(_) => (Unspecified, "a manager's report", String::new()),
         };
         Self {
@@ -156,6 +166,24 @@ impl Deed {
             action,
             object,
         }
+    }
+}
+
+fn of_volume(action: Option<&VolumeAction>) -> (ContextRole, &'static str) {
+    match action {
+        // Deleting a claim of Kubernetes' API, which a deployer may do in its stacks.
+        Some(VolumeAction::Discard(discard)) if discard.when_unused && discard.node.is_empty() => {
+            (Deployer, "volume rm")
+        }
+        Some(VolumeAction::Discard(_)) => (Operator, "volume rm"),
+        Some(VolumeAction::Move(_)) => (Operator, "volume move"),
+        Some(VolumeAction::Abandon(_)) => (Operator, "volume abandon"),
+        Some(VolumeAction::BeginRecovery(_) | VolumeAction::UseCopy(_)) => {
+            (Operator, "volume recover")
+        }
+        Some(VolumeAction::Adopt(_)) => (Operator, "volume adopt"),
+        Some(VolumeAction::NoteBackup(_)) => (Operator, "volume backup"),
+        None => (Administrator, "this"),
     }
 }
 
@@ -214,6 +242,7 @@ pub fn way_in(what: Option<&What>) -> (ContextRole, &'static str, &str) {
         Some(What::RemoveVolume(volume)) => (Operator, "volume rm", &volume.name),
         Some(What::ReadVolume(volume)) => (Operator, "volume backup", &volume.name),
         Some(What::WriteVolume(volume)) => (Operator, "volume restore", &volume.name),
+        Some(What::ReadBackup(backup)) => (Operator, "volume recover", &backup.volume),
         // Steps of a move, which managers refuse to everybody but each other.
         Some(What::OfferVolume(_) | What::FetchVolume(_)) => (Administrator, "volume move", ""),
         Some(What::Usage(_)) => (Viewer, "stats", ""),

@@ -80,6 +80,7 @@ pub(super) fn check(rights: &Rights, world: &World, verb: &Verb) -> Result<()> {
             let spec = found.spec.as_ref();
             rights.holds("network", found.name(), spec.map(|spec| &spec.labels))
         }
+        Verb::ChangeVolume(verb) => rights.holds_volume(world, &verb.name),
         // The role of a deployer does not allow any other.
         _ => Err(Error::permission("this is not for deployers")),
     }
@@ -186,7 +187,7 @@ impl Rights {
             self.may_use(world, &measure.secret)?;
         }
         for mount in spec.containers().flat_map(|container| &container.mounts) {
-            self.may_mount(mount).map_err(about)?;
+            self.may_mount(world, mount).map_err(about)?;
         }
         Ok(())
     }
@@ -213,15 +214,31 @@ impl Rights {
         }
     }
 
-    fn may_mount(&self, mount: &Mount) -> Result<()> {
-        let source = mount.source.as_str();
-        let of_a_stack = |stack: &String| {
+    fn may_mount(&self, world: &World, mount: &Mount) -> Result<()> {
+        if mount.r#type() != MountType::Volume || mount.source.is_empty() {
+            return Ok(());
+        }
+        self.holds_volume(world, &mount.source)
+    }
+
+    /// Refuses a volume outside the scope. Its name alone does not tell, because `shop_eu_data` may
+    /// belong to the stack `shop` or to `shop_eu`.
+    fn holds_volume(&self, world: &World, source: &str) -> Result<()> {
+        let is_named_after = |stack: &String| {
             let rest = source.strip_prefix(stack.as_str());
             rest.is_some_and(|rest| rest.starts_with('_'))
         };
-        if mount.r#type() != MountType::Volume
-            || source.is_empty()
-            || self.stacks.iter().any(of_a_stack)
+        // With placeholders, the source can name any volume that begins like it.
+        let owners: Vec<&String> = match source.split_once("{{") {
+            Some((start, _)) => {
+                let possible = world.volumes().filter(|v| v.name.starts_with(start));
+                possible.map(|volume| &volume.stack).collect()
+            }
+            None => world.volume(source).map(|v| &v.stack).into_iter().collect(),
+        };
+        // A stack that only mounts the volume of another one does not take it from that one.
+        let is_foreign = |owner: &&String| is_named_after(owner) && !self.stacks.contains(owner);
+        if (self.stacks.iter().any(is_named_after) && !owners.iter().any(is_foreign))
             || self.holds_name(source)
         {
             return Ok(());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use skep_proto::objects::{Filed, Identified};
 use skep_proto::v1::{
     Change, Cluster, Config, Kind, Meta, Network, Node, NodePatch, Object, Removal, Secret,
-    Service, Task, TaskPatch, Transaction, change, object,
+    Service, SwarmVolume, Task, TaskPatch, Transaction, change, object,
 };
 
 use super::World;
@@ -28,6 +28,8 @@ pub struct Applied {
 }
 
 /// One object before and after a change. A removal has no `after`, a creation no `before`.
+///
+/// Has a variant for each kind of [`Object`] and grows with it, so match it with a wildcard arm.
 #[derive(Debug, Clone)]
 pub enum Changed {
     /// The cluster object before and after the change.
@@ -44,6 +46,8 @@ pub enum Changed {
     Config(Option<Arc<Config>>, Option<Arc<Config>>),
     /// A network before and after the change.
     Network(Option<Arc<Network>>, Option<Arc<Network>>),
+    /// A volume before and after the change.
+    Volume(Option<Arc<SwarmVolume>>, Option<Arc<SwarmVolume>>),
 }
 
 impl Changed {
@@ -60,6 +64,7 @@ impl Changed {
             Self::Secret(b, a) => (Kind::Secret, either(b, a)),
             Self::Config(b, a) => (Kind::Config, either(b, a)),
             Self::Network(b, a) => (Kind::Network, either(b, a)),
+            Self::Volume(b, a) => (Kind::Volume, either(b, a)),
         }
     }
 
@@ -73,6 +78,7 @@ impl Changed {
             Self::Secret(_, a) => a.as_ref().map(|o| (**o).clone().into()),
             Self::Config(_, a) => a.as_ref().map(|o| (**o).clone().into()),
             Self::Network(_, a) => a.as_ref().map(|o| (**o).clone().into()),
+            Self::Volume(_, a) => a.as_ref().map(|o| (**o).clone().into()),
         }
     }
 }
@@ -202,6 +208,7 @@ impl World {
             O::Secret(new) => self.renew(new.clone(), at_ns),
             O::Config(new) => self.renew(new.clone(), at_ns),
             O::Network(new) => self.renew(new.clone(), at_ns),
+            O::Volume(new) => self.renew(new.clone(), at_ns),
         })
     }
 
@@ -245,6 +252,7 @@ impl World {
             Kind::Secret => self.take::<Secret>(&removal.id),
             Kind::Config => self.take::<Config>(&removal.id),
             Kind::Network => self.take::<Network>(&removal.id),
+            Kind::Volume => self.take::<SwarmVolume>(&removal.id),
             Kind::Cluster | Kind::Unspecified => None,
         }
     }
@@ -280,6 +288,12 @@ impl World {
         }
         if !patch.addresses.is_empty() {
             task.addresses = patch.addresses.clone();
+        }
+        if !patch.volumes.is_empty() {
+            task.volumes = patch.volumes.clone();
+        }
+        if let Some(after_ns) = patch.fence_after_ns {
+            task.fence_after_ns = after_ns;
         }
         if let Some(verdict) = &patch.verdict {
             task.verdict = Some(verdict.clone());

@@ -145,6 +145,7 @@ pub fn canonical(spec: &ClusterSpec) -> ClusterSpec {
         log_driver: spec.log_driver.clone().filter(|d| !d.name.is_empty()),
         strategy: spec.strategy,
         preemption: spec.preemption,
+        ignore_volumes: spec.ignore_volumes,
         rebalance: spec.rebalance,
         autolock: spec.autolock,
         address_pools: match spec.address_pools.as_slice() {

@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use skep_proto::objects::{Filed, Identified};
-use skep_proto::v1::{Cluster, Config, Network, NetworkAddress, Node, Secret, Service, Task};
+use skep_proto::v1::{
+    Cluster, Config, Network, NetworkAddress, Node, Secret, Service, SwarmVolume, Task,
+};
 
 use super::file::kept_by;
 use super::id::Id;
@@ -16,6 +18,7 @@ use super::network::Addresses;
 use super::network::attached::Attached;
 use super::network::chosen;
 use super::service::{PublishedPort, held};
+use super::volume::{has_work, reported_changes};
 
 /// Maps look-up keys to ids. Sets are ordered by id.
 #[derive(Debug, Clone, Default)]
@@ -53,6 +56,16 @@ pub(super) struct Index {
     pub tasks_by_node: OrdMap<Id, OrdSet<Id>>,
     /// All task records of each slot. The key's order keeps a service's slots together.
     pub tasks_by_slot: OrdMap<SlotKey, Records>,
+    /// All task records that mount each volume.
+    pub tasks_by_volume: OrdMap<Id, OrdSet<Id>>,
+    /// Nodes that report a volume of each name.
+    pub nodes_by_volume: OrdMap<Id, OrdSet<Id>>,
+    /// Volumes with a recorded copy on each node, which may have been removed.
+    pub volumes_by_node: OrdMap<Id, OrdSet<Id>>,
+    /// Volumes that each service owns.
+    pub volumes_by_service: OrdMap<Id, OrdSet<Id>>,
+    /// Volumes with an unfinished move or a discarded copy.
+    pub busy_volumes: OrdSet<Id>,
 }
 
 /// Identifies one instance of a service: by slot, or by node for a global service.
@@ -249,7 +262,41 @@ impl Index {
         }
     }
 
+    pub fn volume(&mut self, before: Option<&Arc<SwarmVolume>>, after: Option<&Arc<SwarmVolume>>) {
+        if let Some(old) = before {
+            let id = Id::from(old.id());
+            for copy in &old.copies {
+                remove(
+                    &mut self.volumes_by_node,
+                    &copy.node_id.as_str().into(),
+                    &id,
+                );
+            }
+            let owner = old.service_id.as_str().into();
+            remove(&mut self.volumes_by_service, &owner, &id);
+            self.busy_volumes.remove(&id);
+        }
+        if let Some(new) = after {
+            let id = Id::from(new.id());
+            for copy in &new.copies {
+                insert(&mut self.volumes_by_node, copy.node_id.as_str().into(), &id);
+            }
+            let owner = new.service_id.as_str().into();
+            insert(&mut self.volumes_by_service, owner, &id);
+            if has_work(new) {
+                self.busy_volumes.insert(id);
+            }
+        }
+    }
+
     pub fn node(&mut self, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
+        let id = Id::from(after.or(before).map_or("", |node| node.id()));
+        for name in reported_changes(before.map(AsRef::as_ref), after.map(AsRef::as_ref)) {
+            remove(&mut self.nodes_by_volume, &name.into(), &id);
+            if after.is_some_and(|node| node.volume(name).is_some()) {
+                insert(&mut self.nodes_by_volume, name.into(), &id);
+            }
+        }
         self.attached
             .node(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
         if let Some(node) = before {
@@ -284,6 +331,19 @@ impl Index {
         {
             let service = task.service_id.as_str().into();
             self.addresses_of(&task.id().into(), &service, old, new);
+        }
+        let old = before.map_or(&[][..], |t| t.volumes.as_slice());
+        let new = after.map_or(&[][..], |t| t.volumes.as_slice());
+        if let Some(task) = after.or(before)
+            && old != new
+        {
+            let id = task.id().into();
+            for name in old {
+                remove(&mut self.tasks_by_volume, &name.as_str().into(), &id);
+            }
+            for name in new {
+                insert(&mut self.tasks_by_volume, name.as_str().into(), &id);
+            }
         }
         let same_slot = matches!((before, after), (Some(b), Some(a))
             if b.service_id == a.service_id && b.slot == a.slot

@@ -26,6 +26,7 @@ pub mod seed;
 pub mod service;
 mod shift;
 mod table;
+pub(crate) mod volume;
 mod world;
 
 pub use apply::{Applied, Changed};

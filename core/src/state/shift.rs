@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use skep_proto::v1::{
-    BackupStatus, Cluster, Config, Meta, Network, Node, Secret, Service, Task, TaskState,
-    TaskStatus,
+    BackupStatus, Cluster, Config, Meta, Network, Node, Secret, Service, SwarmVolume, Task,
+    TaskState, TaskStatus,
 };
 
 use super::apply::Changed;
@@ -97,6 +97,18 @@ fn service(service: &mut Service, by: Nanos, now: Nanos) {
     }
 }
 
+fn volume(volume: &mut SwarmVolume, by: Nanos) {
+    moved(&mut volume.emptied_at_ns, by);
+    if let Some(backup) = &mut volume.backup {
+        moved(&mut backup.at_ns, by);
+    }
+    if let Some(moving) = &mut volume.r#move {
+        moved(&mut moving.stage_at_ns, by);
+        moved(&mut moving.stopped_at_ns, by);
+        moved(&mut moving.retry_at_ns, by);
+    }
+}
+
 fn task(task: &mut Task, by: Nanos, now: Nanos) {
     moved(&mut task.start_at_ns, by);
     for at in task.restarts.iter_mut().flat_map(|r| &mut r.at_ns) {
@@ -129,6 +141,7 @@ impl World {
         let secrets: Vec<Arc<Secret>> = self.secrets().cloned().collect();
         let configs: Vec<Arc<Config>> = self.configs().cloned().collect();
         let networks: Vec<Arc<Network>> = self.networks().cloned().collect();
+        let volumes: Vec<Arc<SwarmVolume>> = self.volumes().cloned().collect();
         self.shift_all(clusters, by, |c| cluster(c, by, now), &mut changed);
         self.shift_all(nodes, by, |n| node(n, by), &mut changed);
         self.shift_all(services, by, |s| service(s, by, now), &mut changed);
@@ -136,6 +149,7 @@ impl World {
         self.shift_all(secrets, by, |_| {}, &mut changed);
         self.shift_all(configs, by, |_| {}, &mut changed);
         self.shift_all(networks, by, |_| {}, &mut changed);
+        self.shift_all(volumes, by, |v| volume(v, by), &mut changed);
         changed
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Cluster, Config, Meta, Network, Node, Secret, Service, Task};
+use skep_proto::v1::{Cluster, Config, Meta, Network, Node, Secret, Service, SwarmVolume, Task};
 
 use super::World;
 use super::apply::Changed;
@@ -29,6 +29,9 @@ pub(super) trait Row: Identified + Clone {
 
 macro_rules! row {
     ($type:ident in $table:ident, indexed by $index:ident, $same_spec:expr) => {
+        row!($type as $type in $table, indexed by $index, $same_spec);
+    };
+    ($type:ident as $variant:ident in $table:ident, indexed by $index:ident, $same_spec:expr) => {
         impl Row for $type {
             fn held<'a>(world: &'a World, id: &str) -> Option<&'a Arc<Self>> {
                 world.$table.get(&Id::from(id))
@@ -53,7 +56,7 @@ macro_rules! row {
             }
 
             fn changed(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
-                Changed::$type(before, after)
+                Changed::$variant(before, after)
             }
         }
     };
@@ -66,6 +69,8 @@ row!(Task in tasks, indexed by task, |_, _| true);
 row!(Secret in secrets, indexed by secret, |a, b| a.spec == b.spec);
 row!(Config in configs, indexed by config, |a, b| a.spec == b.spec);
 row!(Network in networks, indexed by network, |a, b| a.spec == b.spec);
+// Volumes are specified by the mounts of services.
+row!(SwarmVolume as Volume in volumes, indexed by volume, |_, _| true);
 
 /// There is only one cluster object, so its id is ignored.
 impl Row for Cluster {

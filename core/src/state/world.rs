@@ -4,7 +4,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use skep_proto::v1::{Cluster, Config, Network, Node, Object, Outcome, Secret, Service, Task};
+use skep_proto::v1::{
+    Cluster, Config, Network, Node, Object, Outcome, Secret, Service, SwarmVolume, Task,
+};
 
 use super::apply::Changed;
 use super::id::Id;
@@ -29,6 +31,8 @@ pub struct World {
     pub(super) secrets: OrdMap<Id, Arc<Secret>>,
     pub(super) configs: OrdMap<Id, Arc<Config>>,
     pub(super) networks: OrdMap<Id, Arc<Network>>,
+    /// By name, which is also a volume's id.
+    pub(super) volumes: OrdMap<Id, Arc<SwarmVolume>>,
     pub(super) index: Index,
     /// State version and response of each answered request, by request id.
     pub(super) outcomes: OrdMap<String, (u64, Arc<Outcome>)>,
@@ -308,6 +312,7 @@ impl World {
         let secrets = self.secrets.values().map(|s| Object::from((**s).clone()));
         let configs = self.configs.values().map(|c| Object::from((**c).clone()));
         let networks = self.networks.values().map(|n| Object::from((**n).clone()));
+        let volumes = self.volumes.values().map(|v| Object::from((**v).clone()));
         cluster
             .chain(nodes)
             .chain(services)
@@ -315,6 +320,7 @@ impl World {
             .chain(secrets)
             .chain(configs)
             .chain(networks)
+            .chain(volumes)
     }
 
     /// Stores an object as it is, metadata included.
@@ -328,6 +334,7 @@ impl World {
             O::Secret(new) => self.replace(new),
             O::Config(new) => self.replace(new),
             O::Network(new) => self.replace(new),
+            O::Volume(new) => self.replace(new),
         })
     }
 

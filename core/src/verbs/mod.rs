@@ -163,10 +163,12 @@ fn run(context: &Context<'_>, verb: &Verb) -> Result<Execution> {
         Verb::UpdateCluster(verb) => cluster::update(context, verb),
         Verb::InitCluster(verb) => cluster::init(context, verb),
         Verb::RotateRootCa(verb) => cluster::rotate_root_ca(context, verb),
-        Verb::RaiseLevel(verb) => cluster::raise_level(context, verb),
+        Verb::RunBackup(_) => Err(Error::internal("not yet")),
         Verb::RecordContext(verb) => contexts::record(context, verb),
         Verb::RevokeContext(verb) => contexts::revoke(context, verb),
         Verb::RecordBackup(verb) => backup::record(context, verb),
+        Verb::ChangeVolume(_) | Verb::ReportVolume(_) => Err(Error::internal("not yet")),
+        Verb::RaiseLevel(verb) => cluster::raise_level(context, verb),
         Verb::NodeSeen(verb) => session::node_seen(context, verb),
         Verb::NodeLost(verb) => session::node_lost(context, verb),
         Verb::ReportStatuses(verb) => session::report_statuses(context, verb),
@@ -248,6 +250,7 @@ fn held(world: &World, kind: Kind, id: &str) -> Option<Object> {
         Kind::Secret => (**world.secret(id)?).clone().into(),
         Kind::Config => (**world.config(id)?).clone().into(),
         Kind::Network => (**world.network(id)?).clone().into(),
+        Kind::Volume => (**world.volume(id)?).clone().into(),
         Kind::Unspecified => return None,
     })
 }
@@ -262,6 +265,7 @@ pub fn shown_again(world: &World, id: &str) -> Option<Object> {
         (Kind::Secret, true),
         (Kind::Config, true),
         (Kind::Network, true),
+        (Kind::Volume, true),
     ];
     let mut possible = kinds.into_iter().filter(|(_, can_be)| *can_be);
     possible.find_map(|(kind, _)| shown(world, kind, id))

@@ -157,6 +157,7 @@ fn objects_size(applied: &Applied) -> usize {
         Changed::Secret(before, after) => both(before, after),
         Changed::Config(before, after) => both(before, after),
         Changed::Network(before, after) => both(before, after),
+        Changed::Volume(before, after) => both(before, after),
     });
     sizes.sum()
 }

@@ -133,6 +133,8 @@ fn is_internal(verb: &Verb) -> bool {
         | Verb::RemoveNetwork(_)
         | Verb::PruneNetworks(_)
         | Verb::HoldSlot(_)
+        | Verb::ChangeVolume(_)
+        | Verb::RunBackup(_)
         | Verb::UpdateNode(_)
         | Verb::RemoveNode(_)
         | Verb::MoveManager(_)
@@ -154,6 +156,7 @@ fn is_internal(verb: &Verb) -> bool {
         | Verb::SetManager(_)
         | Verb::CertificateIssued(_)
         | Verb::RecordContext(_)
+        | Verb::ReportVolume(_)
         | Verb::RecordBackup(_) => true,
     }
 }

@@ -186,6 +186,7 @@ pub(super) fn what(reach: &Reach) -> String {
         Some(What::WriteVolume(volume)) => format!("write volume {}", volume.name),
         Some(What::OfferVolume(_)) => "offer a volume to another node".to_owned(),
         Some(What::FetchVolume(_)) => "fetch a volume from another node".to_owned(),
+        Some(What::ReadBackup(backup)) => format!("read the backup of volume {}", backup.volume),
         None => "nothing".to_owned(),
     }
 }

@@ -31,7 +31,18 @@ pub fn assignment(world: &World, task: &Task) -> Assignment {
         generic: task.generic.clone(),
         job: service.is_some_and(|s| s.is_job()),
         addresses: task.addresses.clone(),
+        existing_volumes: existing_volumes(world, task),
+        fence_after_ns: task.fence_after_ns,
     }
+}
+
+/// Returns the task's volumes whose current copy is on its node.
+fn existing_volumes(world: &World, task: &Task) -> Vec<String> {
+    let is_here = |name: &&String| {
+        let current = world.volume(name).and_then(|volume| volume.current());
+        current.is_some_and(|copy| copy.node_id == task.node_id)
+    };
+    task.volumes.iter().filter(is_here).cloned().collect()
 }
 
 /// Returns all assignments of a node, ordered by task id.
@@ -63,6 +74,7 @@ pub fn concerns_node(before: &Task, after: &Task) -> bool {
         || before.template_version != after.template_version
         || before.service_id != after.service_id
         || before.slot != after.slot
+        || before.fence_after_ns != after.fence_after_ns
 }
 
 /// Returns the task template versions of a service whose content changed in place: mostly new

@@ -16,6 +16,9 @@ pub fn completed(world: &World, node_id: &str, mut new: NodeDescription) -> Node
     if new.encryption.is_none() {
         new.encryption = known.and_then(|known| known.encryption.clone());
     }
+    if new.volumes.is_none() {
+        new.volumes = known.and_then(|known| known.volumes.clone());
+    }
     let (None, Some(known)) = (new.resources, known) else {
         return new;
     };
@@ -25,6 +28,7 @@ pub fn completed(world: &World, node_id: &str, mut new: NodeDescription) -> Node
     completed.skep_version = new.skep_version;
     completed.attached = new.attached;
     completed.encryption = new.encryption;
+    completed.volumes = new.volumes;
     completed.platform = new.platform.or(completed.platform);
     let error = new.engine.map(|engine| engine.error).unwrap_or_default();
     if !error.is_empty() || completed.engine.is_some() {

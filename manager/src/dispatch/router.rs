@@ -91,7 +91,7 @@ impl Round {
                 Changed::Network(before, after) => {
                     self.networks.network(before.as_deref(), after.as_deref());
                 }
-                Changed::Secret(..) | Changed::Config(..) => {}
+                Changed::Secret(..) | Changed::Config(..) | Changed::Volume(..) => {}
                 Changed::Node(before, after) => {
                     self.networks
                         .node(world, before.as_deref(), after.as_deref());

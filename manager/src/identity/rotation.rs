@@ -122,7 +122,8 @@ fn concerns(applied: &Applied) -> bool {
         | Changed::Task(..)
         | Changed::Secret(..)
         | Changed::Config(..)
-        | Changed::Network(..) => false,
+        | Changed::Network(..)
+        | Changed::Volume(..) => false,
     })
 }
 

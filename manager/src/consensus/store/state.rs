@@ -46,6 +46,7 @@ fn identity(object: &Object) -> Option<(Kind, &str)> {
         object::Object::Secret(o) => (Kind::Secret, o.id()),
         object::Object::Config(o) => (Kind::Config, o.id()),
         object::Object::Network(o) => (Kind::Network, o.id()),
+        object::Object::Volume(o) => (Kind::Volume, o.id()),
     })
 }
 

@@ -104,6 +104,7 @@ pub fn name(object: &Object) -> String {
         Some(O::Secret(secret)) => secret.name(),
         Some(O::Config(config)) => config.name(),
         Some(O::Network(network)) => network.name(),
+        Some(O::Volume(volume)) => &volume.name,
         Some(O::Task(task)) => return task.name(),
         None => "",
     };
