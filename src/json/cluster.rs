@@ -81,6 +81,7 @@ pub(crate) struct ClusterSpec {
 struct Placement {
     strategy: &'static str,
     preemption: bool,
+    ignore_volumes: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -252,6 +253,7 @@ impl ClusterSpec {
                 strategy => strategy.word(),
             },
             preemption: spec.preemption,
+            ignore_volumes: spec.ignore_volumes,
         };
         Self {
             name: view.always(spec.name.clone()),

@@ -40,6 +40,10 @@ pub struct Settings {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
           default_missing_value = "true")]
     preemption: Option<bool>,
+    /// Place tasks as Docker Swarm does, even if they start on an empty volume
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+          default_missing_value = "true")]
+    ignore_volumes: Option<bool>,
     /// Placement strategy for choosing among suitable nodes: spread or binpack
     #[arg(long, value_name = "WORD", value_parser = parse::strategy)]
     placement_strategy: Option<PlacementStrategy>,
@@ -69,6 +73,7 @@ impl Settings {
             && self.log_opt.is_empty()
             && self.autolock.is_none()
             && self.preemption.is_none()
+            && self.ignore_volumes.is_none()
             && self.placement_strategy.is_none()
             && self.rebalance.is_none()
             && self.rebalance_cool_down.is_none()
@@ -88,6 +93,7 @@ impl Settings {
         }
         spec.autolock = self.autolock.unwrap_or(spec.autolock);
         spec.preemption = self.preemption.unwrap_or(spec.preemption);
+        spec.ignore_volumes = self.ignore_volumes.unwrap_or(spec.ignore_volumes);
         if let Some(strategy) = self.placement_strategy {
             spec.set_strategy(strategy);
         }
@@ -178,5 +184,15 @@ mod tests {
             (driver.name.as_str(), driver.options.len()),
             ("journald", 0)
         );
+    }
+
+    #[test]
+    fn volumes_are_ignored_until_that_is_switched_off() {
+        let mut spec = ClusterSpec::default();
+        apply(&mut spec, &["--ignore-volumes"]);
+        apply(&mut spec, &["--preemption"]);
+        assert!(spec.ignore_volumes);
+        apply(&mut spec, &["--ignore-volumes=false"]);
+        assert!(!spec.ignore_volumes);
     }
 }
