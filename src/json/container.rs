@@ -194,7 +194,7 @@ impl ContainerSpec {
             tty: c.tty,
             open_stdin: c.open_stdin,
             read_only: c.read_only,
-            mounts: c.mounts.iter().map(Into::into).collect(),
+            mounts: c.mounts.iter().map(|m| Mount::new(m, view)).collect(),
             stop_grace_period: c.stop_grace_period_ns,
             healthcheck: c.health.as_ref().map(Into::into),
             hosts: c.hosts.clone(),
@@ -234,7 +234,7 @@ impl ContainerSpec {
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks, and the
     /// registry credentials, which are sent outside the spec.
     pub fn over(self, base: v1::ContainerSpec) -> Result<v1::ContainerSpec, ConversionError> {
-        let mounts = self.mounts.into_iter().map(TryInto::try_into);
+        let mounts = self.mounts.into_iter().map(|m| m.over(&base.mounts));
         let configs = self.configs.into_iter().map(TryInto::try_into);
         Ok(v1::ContainerSpec {
             image_id: match self.image == base.image {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use skep_proto::names::Words;
 use skep_proto::v1::{self, MountType};
 
-use super::{ConversionError, if_set};
+use super::{ConversionError, View, if_set};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -54,6 +55,8 @@ struct VolumeOptions {
     subpath: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     driver_config: Option<Driver>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    kind: Option<&'static str>,
 }
 
 /// Driver for a volume or for logs, with its options.
@@ -87,8 +90,8 @@ struct TmpfsOptions {
     options: Vec<Vec<String>>,
 }
 
-impl From<&v1::Mount> for Mount {
-    fn from(mount: &v1::Mount) -> Self {
+impl Mount {
+    pub(super) fn new(mount: &v1::Mount, view: View) -> Self {
         let words = |option: &str| option.splitn(2, '=').map(str::to_owned).collect();
         Self {
             kind: match mount.r#type() {
@@ -116,6 +119,7 @@ impl From<&v1::Mount> for Mount {
                     name: mount.volume_driver.clone(),
                     options: mount.volume_options.clone(),
                 }),
+                kind: view.further(if_set(mount.volume_kind()).map(Words::word)),
             }),
             tmpfs_options: if_set(TmpfsOptions {
                 size_bytes: mount.tmpfs_size_bytes,
@@ -128,6 +132,16 @@ impl From<&v1::Mount> for Mount {
                     .collect(),
             }),
         }
+    }
+
+    /// Converts to Skep's mount. A volume keeps the kind that it has in `base`, the mounts so far.
+    pub(super) fn over(self, base: &[v1::Mount]) -> Result<v1::Mount, ConversionError> {
+        let mut mount = v1::Mount::try_from(self)?;
+        let same = |old: &&v1::Mount| old.r#type == mount.r#type && old.source == mount.source;
+        let same: Vec<&v1::Mount> = base.iter().filter(same).collect();
+        let at_target = same.iter().find(|old| old.target == mount.target);
+        mount.volume_kind = at_target.or(same.first()).map_or(0, |old| old.volume_kind);
+        Ok(mount)
     }
 }
 
@@ -172,5 +186,28 @@ impl TryFrom<Mount> for v1::Mount {
             volume_subpath: volume.subpath,
             consistency: mount.consistency,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parse;
+
+    #[test]
+    fn a_volume_keeps_its_kind_when_a_docker_client_writes_it_back() {
+        let base = [parse::mount("source=data,target=/data,volume-kind=per-node").unwrap()];
+        let json = |view| serde_json::to_value(Mount::new(&base[0], view)).unwrap();
+        assert_eq!(json(View::Inspect)["VolumeOptions"]["Kind"], "per-node");
+        assert_eq!(json(View::Api).get("VolumeOptions"), None);
+        let kind_after = |field: &str, value: &str| {
+            let mut sent = json(View::Api);
+            sent[field] = value.into();
+            let mount: Mount = serde_json::from_value(sent).unwrap();
+            mount.over(&base).unwrap().volume_kind()
+        };
+        assert_eq!(kind_after("Target", "/data"), v1::VolumeKind::PerNode);
+        assert_eq!(kind_after("Target", "/moved"), v1::VolumeKind::PerNode);
+        assert_eq!(kind_after("Source", "other"), v1::VolumeKind::Unspecified);
     }
 }

@@ -363,6 +363,7 @@ fn a_swarm_that_is_written_back_is_the_same() {
         }),
         autolock: true,
         preemption: true,
+        ignore_volumes: true,
         rebalance: Some(v1::Rebalance::default()),
         forced_rotation: 4,
         ..v1::ClusterSpec::default()

@@ -18,6 +18,7 @@ pub use file::file;
 pub use host::{OrDefault, SecurityOption, device, security_option, swap, swappiness};
 pub use moment::{moment, until};
 pub use mount::mount;
+pub(crate) use mount::volume_kind;
 pub use network::{addresses, attachment};
 pub use number::{cpus, duration, ratio, size};
 pub use pairs::{

@@ -2,7 +2,8 @@
 
 use std::path::{Path, absolute};
 
-use skep_proto::v1::{Mount, MountType};
+use skep_proto::names::Words;
+use skep_proto::v1::{Mount, MountType, VolumeKind};
 
 use super::{Parsed, key_value, size};
 use crate::suggest;
@@ -26,6 +27,7 @@ const KEYS: &[&str] = &[
     "volume-label",
     "volume-nocopy",
     "volume-subpath",
+    "volume-kind",
     "tmpfs-size",
     "tmpfs-mode",
     "tmpfs-options",
@@ -61,6 +63,9 @@ fn set(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
         ("bind-recursive", Some(word)) => recursive(mount, word)?,
         ("volume-driver", Some(driver)) => mount.volume_driver = driver.to_owned(),
         ("volume-subpath", Some(path)) => mount.volume_subpath = path.to_owned(),
+        ("volume-kind", Some(word)) => {
+            mount.set_volume_kind(volume_kind(word).map_err(|e| format!("{key}: {e}"))?);
+        }
         ("volume-opt", Some(pair)) => mount.volume_options.extend([named(key, pair)?]),
         ("volume-label", Some(pair)) => mount.volume_labels.extend([named(key, pair)?]),
         ("tmpfs-size", Some(value)) => {
@@ -87,6 +92,13 @@ fn set(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
         (_, _) => return Err(format!("field {key:?} has no value; {EXAMPLE}")),
     }
     Ok(())
+}
+
+/// Parses the declared kind of a volume.
+pub(crate) fn volume_kind(word: &str) -> Parsed<VolumeKind> {
+    VolumeKind::from_word(word)
+        .filter(|kind| *kind != VolumeKind::Unspecified)
+        .ok_or_else(|| format!("{word:?} is none of single, per-node and shared"))
 }
 
 fn recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
@@ -157,6 +169,10 @@ fn check(mount: Mount) -> Parsed<Mount> {
                     go with type=volume only"
                 .into(),
         );
+    }
+    let is_named = kind == MountType::Volume && !mount.source.is_empty();
+    if !is_named && mount.volume_kind() != VolumeKind::Unspecified {
+        return Err("volume-kind needs type=volume and a source".into());
     }
     if kind == MountType::Bind && !mount.source.starts_with('/') && !mount.source.starts_with("{{")
     {
@@ -263,6 +279,8 @@ mod tests {
         assert_eq!(m.volume_labels["a"], "b");
         assert_eq!(m.volume_subpath, "x/y");
         assert!(m.volume_no_copy);
+        let m = mount("source=v,target=/b,volume-kind=per-node").unwrap();
+        assert_eq!(m.volume_kind(), VolumeKind::PerNode);
         let m = mount("type=tmpfs,target=/t,tmpfs-options=exec,tmpfs-options=noatime").unwrap();
         assert_eq!(m.tmpfs_options, "exec,noatime");
         let m = mount("type=bind,source=./x,target=/b").unwrap();
@@ -288,6 +306,9 @@ mod tests {
             ("target=/x,bind-recursive=some", "none of enabled"),
             ("target=/x,bind-nonrecursive", "bind-recursive=disabled"),
             ("target=/x,volume-opt==b", "volume-opt: the key is missing"),
+            ("source=v,target=/x,volume-kind=default", "none of single"),
+            ("target=/x,volume-kind=single", "and a source"),
+            ("type=bind,src=/a,dst=/x,volume-kind=shared", "type=volume"),
             ("target=/x,colour=red", "unknown field"),
             ("target=/x,volume-subpaht=a", "did you mean volume-subpath?"),
             ("target=/x,source", "no value"),

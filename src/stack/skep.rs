@@ -46,7 +46,7 @@ const SCALE: Shape = Shape::Keys(&[
 pub const ADDRESSES: Shape = Shape::Keys(&[done("vip", &Text), done("ip", &RULES)]);
 
 /// Settings of a volume.
-pub const VOLUME: Shape = Shape::Keys(&[done("backup", &BACKUP)]);
+pub const VOLUME: Shape = Shape::Keys(&[done("kind", &Text), done("backup", &BACKUP)]);
 
 const BACKUP: Shape = Shape::Short(
     forms::backup,

@@ -114,6 +114,8 @@ fn named(project: &Project<'_>, mount: &mut Mount, view: &View<'_>) -> Result<()
     }
     let volume = project.volumes.get(&key);
     mount.source = project.full_name(&key, &volume);
+    let kind = volume.get("x-skep").get("kind").read(parse::volume_kind)?;
+    mount.set_volume_kind(kind.unwrap_or_default());
     if is_external(&volume) {
         return Ok(());
     }

@@ -380,3 +380,20 @@ volumes:
     let error = refused("services: {a: {image: a}}\nvolumes: {b: {x-skep: {backup: {keep: 3}}}}\n");
     assert!(error.message.contains("schedule is missing"), "{error}");
 }
+
+#[test]
+fn a_volume_declares_its_kind_for_every_mount() {
+    let file = |kind: &str| {
+        format!(
+            "services: {{db: {{image: d, volumes: [\"a:/a\", \"b:/b\", \"c:/c\"]}}}}\n\
+             volumes: {{a: {{x-skep: {{kind: {kind}}}}}, \
+             b: {{external: true, x-skep: {{kind: shared}}}}, c: {{}}}}\n"
+        )
+    };
+    let stack = stack(&file("per-node"));
+    let mounts = &stack.services[0].spec.container().unwrap().mounts;
+    let kinds: Vec<&str> = mounts.iter().map(|m| m.volume_kind().word()).collect();
+    assert_eq!(kinds, ["per-node", "shared", "default"]);
+    let error = refused(&file("local")).to_string();
+    assert!(error.contains("none of single, per-node"), "{error}");
+}

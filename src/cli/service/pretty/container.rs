@@ -2,7 +2,10 @@
 
 use std::fmt::{Result, Write};
 
-use skep_proto::v1::{ContainerSpec, FileReference, Mount, MountType, app_armor, seccomp};
+use skep_proto::names::Words;
+use skep_proto::v1::{
+    ContainerSpec, FileReference, Mount, MountType, VolumeKind, app_armor, seccomp,
+};
 
 use crate::ui::human;
 
@@ -225,6 +228,9 @@ fn options(mount: &Mount) -> Vec<String> {
         let values = values.iter();
         options.extend(values.map(|(key, value)| format!("{name}={key}={value}")));
     }
+    if mount.volume_kind() != VolumeKind::Unspecified {
+        options.push(format!("volume-kind={}", mount.volume_kind().word()));
+    }
     if mount.tmpfs_size_bytes != 0 {
         options.push(format!("tmpfs-size={}", mount.tmpfs_size_bytes));
     }
@@ -284,6 +290,7 @@ mod tests {
                 target: "/v".into(),
                 volume_no_copy: true,
                 volume_subpath: "x".into(),
+                volume_kind: VolumeKind::PerNode.into(),
                 ..Mount::default()
             }],
             ..ContainerSpec::default()
