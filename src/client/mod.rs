@@ -49,6 +49,7 @@ pub use follow::{Changes, Follower, Part, Scope, Tasks, managers};
 pub use hold::{Care, Holds, Measures};
 pub use reach::{ContainerMessage, ContainerStream, Listener, Speaker};
 pub use transport::Transport;
+pub(crate) use volumes::Inventory;
 pub use volumes::{HeldVolume, Volumes, split as split_volume};
 
 /// Deprecated name of [`ContainerStream`].

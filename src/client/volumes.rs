@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_proto::v1::reach::What;
+use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    MoveVolumeRequest, NodeVolumes, RemoveVolume, Volume, VolumeMoved, VolumesRequest,
+    ChangeVolume, Kind, MoveVolumeRequest, NodeVolumes, RemoveVolume, SwarmVolume, Volume,
+    VolumeCopy, VolumeKind, VolumeMoved, VolumesRequest, WriteResponse, change_volume, object,
 };
 use skep_proto::{Code, Error, Result};
 use tonic::Streaming;
@@ -27,6 +29,13 @@ pub struct HeldVolume {
     pub node: String,
     /// The volume, with its services and slots.
     pub volume: Volume,
+}
+
+impl HeldVolume {
+    /// Returns the swarm's record of this copy, if it has one.
+    pub(crate) fn copy(&self) -> Option<&VolumeCopy> {
+        self.volume.record.as_ref()?.copy_on(&self.node_id)
+    }
 }
 
 /// Volumes of several nodes.
@@ -53,7 +62,7 @@ impl Volumes {
     }
 
     /// Returns the only volume; otherwise says why there is not exactly one.
-    fn only(mut self, name: &str) -> Result<HeldVolume> {
+    pub(crate) fn only(mut self, name: &str) -> Result<HeldVolume> {
         let silent: Vec<String> = self.silent.iter().map(|(node, _)| node.clone()).collect();
         if self.held.len() > 1 {
             let nodes: Vec<String> = self.references();
@@ -75,6 +84,46 @@ impl Volumes {
     }
 }
 
+/// Volumes of several nodes, including the recorded copies on nodes that did not answer.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Inventory {
+    pub volumes: Volumes,
+    /// Why nodes did not answer, by id, since a removed node may share its hostname with a new one.
+    errors: BTreeMap<String, String>,
+}
+
+impl Inventory {
+    /// Returns why the node of a copy did not answer; `None` if it did.
+    pub fn unreachable(&self, held: &HeldVolume) -> Option<&str> {
+        self.errors.get(&held.node_id).map(String::as_str)
+    }
+
+    /// Returns the copy that `reference` means: for a bare name the current one, if there is one.
+    pub fn choose(&self, reference: &str) -> Result<HeldVolume> {
+        let held = &self.volumes.held;
+        let record = held.iter().find_map(|held| held.volume.record.as_ref());
+        let current = record
+            .filter(|record| record.kind() == VolumeKind::Single && split(reference).0.is_none())
+            .and_then(SwarmVolume::current);
+        let Some(current) = current else {
+            return self.volumes.clone().only(reference);
+        };
+        let found = held.iter().find(|held| held.node_id == current.node_id);
+        found
+            .cloned()
+            .ok_or_else(|| missing(reference, &current.hostname))
+    }
+}
+
+fn missing(name: &str, node: &str) -> Error {
+    let message = format!("the current copy of volume {name} is missing on {node}");
+    Error::new(Code::NotFound, message)
+        .on(format!("volume {name}"))
+        .hint(format!(
+            "skep volume recover {name} restores a backup; NODE/{name} names another copy"
+        ))
+}
+
 /// Splits `NODE/NAME`, or `NAME` alone. Neither can contain a slash.
 pub fn split(reference: &str) -> (Option<&str>, &str) {
     match reference.split_once('/') {
@@ -86,13 +135,18 @@ pub fn split(reference: &str) -> (Option<&str>, &str) {
 impl Client {
     /// Lists the volumes of all nodes.
     pub async fn volumes(&self, request: VolumesRequest) -> Result<Volumes> {
+        Ok(self.inventory(request).await?.volumes)
+    }
+
+    /// Lists the volumes of all nodes, and which of them cannot be reached.
+    pub(crate) async fn inventory(&self, request: VolumesRequest) -> Result<Inventory> {
         let limit = match request.sizes {
             true => SIZES_TIMEOUT,
             false => self.timeout().max(NODE_TIMEOUT),
         };
         let mut control = self.control()?;
         let mut answers = self.bounded(control.volumes(request)).await?;
-        let mut all = Volumes::default();
+        let (mut all, mut errors) = (Volumes::default(), BTreeMap::new());
         loop {
             let next = tokio::time::timeout(limit, answers.message()).await;
             let next = next.map_err(|_| {
@@ -107,6 +161,7 @@ impl Client {
                 error,
             } = node;
             if !error.is_empty() {
+                errors.insert(node_id.clone(), error.clone());
                 all.silent.push((hostname.clone(), error));
             }
             all.held
@@ -119,11 +174,33 @@ impl Client {
         all.silent.sort();
         let key = |held: &HeldVolume| (held.volume.name.clone(), held.node.clone());
         all.held.sort_by_cached_key(key);
-        Ok(all)
+        Ok(Inventory {
+            volumes: all,
+            errors,
+        })
     }
 
-    /// Returns the volume that `NAME` or `NODE/NAME` refers to.
+    /// Returns the volume that `NAME` or `NODE/NAME` refers to, if its node answers. A bare name
+    /// means the current copy.
     pub async fn volume(&self, reference: &str, sizes: bool) -> Result<HeldVolume> {
+        let copies = self.volume_copies(reference, sizes).await?;
+        let held = copies.choose(reference)?;
+        let (name, node) = (&held.volume.name, &held.node);
+        match copies.unreachable(&held) {
+            None => Ok(held),
+            Some(why) => Err(Error::new(
+                Code::NotFound,
+                format!("volume {name} on {node} cannot be reached: {why}"),
+            )
+            .on(format!("volume {name}"))
+            .hint(format!(
+                "skep volume ls --filter name={name} lists its copies"
+            ))),
+        }
+    }
+
+    /// Lists all copies that `NAME` or `NODE/NAME` may refer to.
+    pub(crate) async fn volume_copies(&self, reference: &str, sizes: bool) -> Result<Inventory> {
         let (node, name) = split(reference);
         if name.is_empty() || node == Some("") {
             return Err(
@@ -137,7 +214,42 @@ impl Client {
             sizes,
             filters: Vec::new(),
         };
-        self.volumes(request).await?.only(reference)
+        self.inventory(request).await
+    }
+
+    /// Lists the swarm's records of volumes. Managers of older versions have none.
+    pub(crate) async fn volume_records(&self) -> Result<Vec<SwarmVolume>> {
+        let objects = match self.list(Kind::Volume, Vec::new()).await {
+            Err(error) if error.code() == Code::Invalid => Vec::new(),
+            objects => objects?,
+        };
+        let records = objects.into_iter().filter_map(|o| match o.object {
+            Some(object::Object::Volume(record)) => Some(record),
+            _ => None,
+        });
+        Ok(records.collect())
+    }
+
+    /// Returns the swarm's record of the volume with exactly this name, if it has one.
+    pub(crate) async fn volume_record(&self, name: &str) -> Result<Option<SwarmVolume>> {
+        match self.get(Kind::Volume, name).await.map(|found| found.object) {
+            Ok(Some(object::Object::Volume(record))) if record.name == name => Ok(Some(record)),
+            Err(error) if !matches!(error.code(), Code::NotFound | Code::Invalid) => Err(error),
+            _ => Ok(None),
+        }
+    }
+
+    /// Changes the swarm's record of a volume.
+    pub(crate) async fn change_volume(
+        &self,
+        name: &str,
+        action: change_volume::Action,
+    ) -> Result<WriteResponse> {
+        let change = ChangeVolume {
+            name: name.to_owned(),
+            action: Some(action),
+        };
+        self.write(Verb::ChangeVolume(change)).await
     }
 
     /// Removes a volume that nothing uses.

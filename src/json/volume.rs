@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use skep_proto::v1;
+use skep_proto::names::Words;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::{self, VolumeOwner};
 
 use super::BackupStatus;
 
@@ -25,6 +27,123 @@ pub struct Volume {
     /// Scheduled backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupStatus>,
+    /// Whether the node did not answer, so that only the swarm's record is shown.
+    unreachable: bool,
+    #[serde(flatten, skip_serializing_if = "Option::is_none")]
+    record: Option<Record>,
+}
+
+/// The swarm's record of a volume.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Record {
+    kind: &'static str,
+    /// State of this node's copy.
+    state: &'static str,
+    stack: String,
+    owner: Owner,
+    copies: Vec<VolumeCopy>,
+    #[serde(rename = "Move", skip_serializing_if = "Option::is_none")]
+    last_move: Option<Move>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Owner {
+    #[serde(rename = "ServiceID")]
+    service_id: String,
+    service: String,
+    slot: u64,
+    state: &'static str,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct VolumeCopy {
+    node: Node,
+    state: &'static str,
+}
+
+/// A move that is under way, or the outcome of the last one.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Move {
+    #[serde(rename = "FromNodeID")]
+    from_node_id: String,
+    #[serde(rename = "ToNodeID")]
+    to_node_id: String,
+    stage: &'static str,
+    since: Option<String>,
+    bytes: u64,
+    error: String,
+    hint: String,
+}
+
+/// Returns the word for the state of a copy.
+pub fn copy_word(copy: &v1::VolumeCopy) -> &'static str {
+    match copy.missing {
+        true => "missing",
+        false => copy.state().word(),
+    }
+}
+
+/// Returns the word for the state of a volume's service; empty if it has none.
+pub fn owner_word(owner: VolumeOwner) -> &'static str {
+    match owner {
+        VolumeOwner::None => "",
+        VolumeOwner::Active => "active",
+        VolumeOwner::Stopped => "stopped",
+        VolumeOwner::Idle => "idle",
+        VolumeOwner::Removed => "removed",
+    }
+}
+
+/// Returns the word for the stage of a move.
+pub fn stage_word(stage: Stage) -> &'static str {
+    match stage {
+        Stage::Copying => "copying",
+        Stage::Stopping => "stopping",
+        Stage::Finishing => "finishing",
+        Stage::Starting => "starting",
+        Stage::Returning => "returning",
+        Stage::Done => "done",
+        Stage::Failed => "failed",
+        Stage::Blocked => "blocked",
+        Stage::Stranded => "stranded",
+    }
+}
+
+impl Record {
+    fn new(record: &v1::SwarmVolume, owner: VolumeOwner, node_id: &str) -> Self {
+        let copy = |copy: &v1::VolumeCopy| VolumeCopy {
+            node: Node {
+                id: copy.node_id.clone(),
+                hostname: copy.hostname.clone(),
+            },
+            state: copy_word(copy),
+        };
+        Self {
+            kind: record.kind().word(),
+            state: record.copy_on(node_id).map_or("", copy_word),
+            stack: record.stack.clone(),
+            owner: Owner {
+                service_id: record.service_id.clone(),
+                service: record.service_name.clone(),
+                slot: record.slot,
+                state: owner_word(owner),
+            },
+            copies: record.copies.iter().map(copy).collect(),
+            last_move: record.r#move.as_ref().map(|moving| Move {
+                from_node_id: moving.from_node_id.clone(),
+                to_node_id: moving.to_node_id.clone(),
+                stage: stage_word(moving.stage()),
+                since: super::time(moving.stage_at_ns),
+                bytes: moving.bytes,
+                error: moving.error.clone(),
+                hint: moving.hint.clone(),
+            }),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -61,7 +180,8 @@ struct Use {
 
 impl Volume {
     /// Converts a volume of the node with this id and name.
-    pub fn of(volume: &v1::Volume, node_id: &str, node: &str) -> Self {
+    pub fn of(volume: &v1::Volume, node_id: &str, node: &str, unreachable: bool) -> Self {
+        let record = volume.record.as_ref();
         let some = |map: &BTreeMap<String, String>| (!map.is_empty()).then(|| map.clone());
         let used = |used: &v1::VolumeUse| Use {
             service_id: used.service_id.clone(),
@@ -91,6 +211,8 @@ impl Volume {
             },
             used_by: volume.uses.iter().map(used).collect(),
             backup: volume.backup.as_ref().map(Into::into),
+            unreachable,
+            record: record.map(|record| Record::new(record, volume.owner(), node_id)),
         }
     }
 }

@@ -41,7 +41,8 @@ pub struct Args {
     /// Roll back to the previous spec instead
     #[arg(long)]
     rollback: bool,
-    /// Allow a slot whose volume is lost to run on another node (can be repeated)
+    /// Let a slot whose volumes are lost start with empty ones, as skep volume abandon does (can be
+    /// repeated)
     #[arg(long, value_name = "SLOT", conflicts_with = "rollback")]
     reset_home: Vec<u64>,
     /// Send registry authentication details for the image with the service

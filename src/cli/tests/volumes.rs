@@ -1,6 +1,9 @@
 //! Tests of `skep volume` against the fake manager.
 
-use skep_proto::v1::{NodeVolumes, Volume, VolumeUse};
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::{
+    NodeVolumes, SwarmVolume, Volume, VolumeCopy, VolumeKind, VolumeOwner, VolumeUse,
+};
 
 use super::fake::Host;
 use crate::cli::Exit;
@@ -94,4 +97,83 @@ async fn a_backup_needs_a_volume_and_a_restore_a_backup() {
         "{}",
         said.err
     );
+}
+
+/// Returns a host whose stopped service has its volume on a node that is down, and an outdated copy.
+async fn host_with_a_lost_copy() -> Host {
+    let host = Host::start().await;
+    let copies = [
+        ("alpha", State::Outdated, ""),
+        ("beta", State::Current, "it is down"),
+    ];
+    let record = SwarmVolume {
+        name: "shop_data".into(),
+        kind: VolumeKind::Single.into(),
+        stack: "shop".into(),
+        service_name: "shop_db".into(),
+        copies: Vec::from(copies.map(|(node, state, _)| VolumeCopy {
+            node_id: format!("{node}-id"),
+            hostname: node.into(),
+            state: state.into(),
+            ..VolumeCopy::default()
+        })),
+        ..SwarmVolume::default()
+    };
+    host.state().volumes = Vec::from(copies.map(|(node, _, error)| NodeVolumes {
+        node_id: format!("{node}-id"),
+        hostname: node.into(),
+        volumes: vec![Volume {
+            record: Some(record.clone()),
+            owner: VolumeOwner::Stopped.into(),
+            ..volume("shop_data", 1, &[])
+        }],
+        error: error.into(),
+    }));
+    host
+}
+
+#[tokio::test]
+async fn a_bare_name_never_means_an_outdated_copy() {
+    let host = host_with_a_lost_copy().await;
+    insta::assert_snapshot!(host.skep("volume ls").await.out, @r"
+    DRIVER    VOLUME NAME   NODE      USED BY   KIND      STATE                  STACK     OWNER
+    local     shop_data     alpha               single    outdated               shop      shop_db (stopped)
+    local     shop_data     beta                single    current, unreachable   shop      shop_db (stopped)
+    ");
+    let format = "{{.Node.Hostname}},{{.State}},{{.Unreachable}},{{.Owner.State}}";
+    let said = host
+        .skep(&format!("volume inspect -f {format} shop_data"))
+        .await;
+    assert_eq!(said.out, "beta,current,true,stopped\n", "{}", said.err);
+    let said = host.skep("volume move shop_data gamma").await;
+    assert!(
+        said.err.contains("on beta cannot be reached: it is down"),
+        "{}",
+        said.err
+    );
+    let said = host.skep("volume rm shop_data").await;
+    assert_eq!(said.exit, Exit::Failed);
+    assert!(
+        said.err.contains("alpha/shop_data, beta/shop_data"),
+        "{}",
+        said.err
+    );
+}
+
+#[tokio::test]
+async fn prune_keeps_recorded_copies_and_says_whose_they_are() {
+    let host = host_with_a_lost_copy().await;
+    let said = host.skep("volume prune --all --force").await;
+    assert_eq!(
+        (said.exit, said.out.as_str()),
+        (Exit::Ok, ""),
+        "{}",
+        said.err
+    );
+    for words in [
+        "Keeping alpha/shop_data, an outdated copy",
+        "of the stopped service shop_db; to remove it: skep volume rm beta/shop_data",
+    ] {
+        assert!(said.err.contains(words), "{}", said.err);
+    }
 }

@@ -4,7 +4,6 @@ use clap_complete::ArgValueCandidates;
 
 use crate::cli::inspect::{Format, each, print_found};
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::HeldVolume;
 use crate::json::volume::Volume;
 use crate::ui::Ui;
 
@@ -16,7 +15,7 @@ pub struct Args {
     /// Measure the disk space of each volume
     #[arg(long, short)]
     size: bool,
-    /// NAME, or NODE/NAME where several nodes have one
+    /// NAME for the current copy, or NODE/NAME
     #[arg(value_name = "VOLUME", required = true,
           add = ArgValueCandidates::new(completion::volumes))]
     volumes: Vec<String>,
@@ -26,15 +25,18 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let found = each(ui, &args.volumes, |name| {
         let client = &client;
-        async move { client.volume(&name, args.size).await }
+        async move {
+            let copies = client.volume_copies(&name, args.size).await?;
+            let held = copies.choose(&name)?;
+            let unreachable = copies.unreachable(&held).is_some();
+            Ok(Volume::of(
+                &held.volume,
+                &held.node_id,
+                &held.node,
+                unreachable,
+            ))
+        }
     })
     .await;
-    let shapes = |found: Vec<HeldVolume>| {
-        let shape = |held: &HeldVolume| Volume::of(&held.volume, &held.node_id, &held.node);
-        found.iter().map(shape).collect::<Vec<_>>()
-    };
-    let found = found
-        .map(shapes)
-        .map_err(|(volumes, error)| (shapes(volumes), error));
     print_found(ui, args.format.format.as_deref(), found)
 }

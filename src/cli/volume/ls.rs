@@ -3,17 +3,24 @@
 use std::collections::BTreeSet;
 
 use skep_proto::Result;
-use skep_proto::v1::{FilterTerm, VolumeUse, VolumesRequest};
+use skep_proto::names::Words;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::{FilterTerm, SwarmVolume, Volume, VolumeOwner, VolumeUse, VolumesRequest};
 
 use super::warn_of_silent;
 use crate::cli::{CommandResult, Session, parse};
-use crate::client::Volumes;
+use crate::client::{HeldVolume, Inventory, Volumes};
 use crate::format::{Column, Listing};
+use crate::json::volume::{copy_word, owner_word, stage_word};
 use crate::ui::{Ui, human};
 
 /// List the volumes of all nodes, and which service and slot uses each
 ///
 /// A volume is called NAME, or NODE/NAME where several nodes have one of that name.
+///
+/// Volumes of services also have a kind, an owner, and a state: the current copy has the data, an
+/// outdated one is not used, and a missing one was deleted from its node's engine. Copies on nodes
+/// that are down or removed are listed as unreachable.
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "list")]
 pub struct Args {
@@ -31,24 +38,32 @@ pub struct Args {
     size: bool,
 }
 
-const fn columns(size: Column) -> [Column; 10] {
+const fn column(shown: bool, field: &'static str, header: &'static str) -> Column {
+    match shown {
+        true => Column::shown(field, header),
+        false => Column::extra(field, header),
+    }
+}
+
+/// Returns the columns. The default table has sizes, and the swarm's records, only if there are any.
+const fn columns(sizes: bool, records: bool) -> [Column; 14] {
     [
         Column::shown("Driver", "DRIVER"),
         Column::shown("Name", "VOLUME NAME"),
         Column::shown("Node", "NODE"),
         Column::shown("UsedBy", "USED BY"),
-        size,
+        column(sizes, "Size", "SIZE"),
         Column::extra("Scope", "SCOPE"),
         Column::extra("Mountpoint", "MOUNTPOINT"),
         Column::extra("Labels", "LABELS"),
         Column::extra("Links", "LINKS"),
         Column::extra("CreatedAt", "CREATED AT"),
+        column(records, "Kind", "KIND"),
+        column(records, "State", "STATE"),
+        column(records, "Stack", "STACK"),
+        column(records, "Owner", "OWNER"),
     ]
 }
-
-const COLUMNS: &[Column] = &columns(Column::extra("Size", "SIZE"));
-/// Columns with the size in the default table.
-const SIZED: &[Column] = &columns(Column::shown("Size", "SIZE"));
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
@@ -60,18 +75,25 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         sizes: args.size,
         ..VolumesRequest::default()
     };
-    let volumes = client.volumes(request).await?;
+    let inventory = client.inventory(request).await?;
+    let volumes = &inventory.volumes;
     if args.quiet {
         for reference in volumes.references() {
             ui.line(&reference)?;
         }
     } else {
-        let columns = if args.size { SIZED } else { COLUMNS };
-        ui.data(&render(&volumes, columns, args.format.as_deref())?)?;
+        let records = volumes.held.iter().any(|held| held.volume.record.is_some());
+        let columns: &[Column] = match (args.size, records) {
+            (false, false) => &const { columns(false, false) },
+            (false, true) => &const { columns(false, true) },
+            (true, false) => &const { columns(true, false) },
+            (true, true) => &const { columns(true, true) },
+        };
+        ui.data(&render(&inventory, columns, args.format.as_deref())?)?;
     }
-    warn_of_silent(ui, &volumes);
+    warn_of_silent(ui, volumes);
     if args.size {
-        warn_of_unmeasured(ui, &volumes);
+        warn_of_unmeasured(ui, volumes);
     }
     Ok(())
 }
@@ -107,10 +129,52 @@ pub(super) fn size(bytes: Option<i64>) -> String {
     bytes.map_or_else(|| "N/A".to_owned(), human::bytes)
 }
 
-fn render(volumes: &Volumes, columns: &'static [Column], format: Option<&str>) -> Result<String> {
+/// Names the service or slot that a volume belongs to: `db`, `db.1`, or nothing.
+pub(super) fn owner_name(record: &SwarmVolume) -> String {
+    match (record.service_name.as_str(), record.slot) {
+        (service, 0) | (service @ "", _) => service.to_owned(),
+        (service, slot) => format!("{service}.{slot}"),
+    }
+}
+
+/// Names a volume's owner, with its state unless it is active: `db.1 (stopped)`.
+fn owner(volume: &Volume) -> String {
+    let name = volume.record.as_ref().map(owner_name).unwrap_or_default();
+    match volume.owner() {
+        VolumeOwner::None | VolumeOwner::Active => name,
+        state => format!("{name} ({})", owner_word(state)),
+    }
+}
+
+/// Describes a copy: `current`, `outdated, unreachable`, `current, moving (copying)`.
+fn state(held: &HeldVolume, unreachable: bool) -> String {
+    let mut words: Vec<String> = held
+        .copy()
+        .map(copy_word)
+        .map(Into::into)
+        .into_iter()
+        .collect();
+    if unreachable {
+        words.push("unreachable".into());
+    }
+    let moving = held.volume.record.as_ref().and_then(|r| r.r#move.as_ref());
+    if let Some(moving) = moving.filter(|moving| moving.from_node_id == held.node_id) {
+        let stage = stage_word(moving.stage());
+        match moving.stage() {
+            Stage::Done => {}
+            Stage::Stranded => words.push(stage.into()),
+            Stage::Failed | Stage::Blocked => words.push(format!("move {stage}")),
+            _ => words.push(format!("moving ({stage})")),
+        }
+    }
+    words.join(", ")
+}
+
+fn render(all: &Inventory, columns: &'static [Column], format: Option<&str>) -> Result<String> {
     let mut listing = Listing::new(columns);
-    for held in &volumes.held {
+    for held in &all.volumes.held {
         let volume = &held.volume;
+        let record = volume.record.as_ref();
         let labels = volume.labels.iter();
         let labels: Vec<String> = labels
             .map(|(key, value)| format!("{key}={value}"))
@@ -126,6 +190,10 @@ fn render(volumes: &Volumes, columns: &'static [Column], format: Option<&str>) -
             labels.join(","),
             volume.uses.len().to_string(),
             volume.created_at.clone(),
+            record.map_or("", |record| record.kind().word()).to_owned(),
+            state(held, all.unreachable(held).is_some()),
+            record.map_or("", |record| &record.stack).to_owned(),
+            owner(volume),
         ]);
     }
     listing.render(format)

@@ -1,5 +1,6 @@
 //! `skep volume …`
 
+mod abandon;
 mod backup;
 mod care;
 mod inspect;
@@ -22,6 +23,7 @@ pub enum Command {
     Backup(Box<backup::Args>),
     Restore(Box<restore::Args>),
     Move(relocate::Args),
+    Abandon(abandon::Args),
 }
 
 /// Runs a subcommand.
@@ -34,6 +36,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
         Command::Backup(args) => boxed(move || backup::run(*args, ui, session)).await,
         Command::Restore(args) => boxed(move || restore::run(*args, ui, session)).await,
         Command::Move(args) => boxed(move || relocate::run(args, ui, session)).await,
+        Command::Abandon(args) => boxed(move || abandon::run(args, ui, session)).await,
     }
 }
 

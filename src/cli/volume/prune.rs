@@ -2,14 +2,16 @@
 
 use std::io::{BufRead, Read};
 
-use skep_proto::v1::{FilterTerm, VolumesRequest};
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::{FilterTerm, VolumeOwner, VolumesRequest};
 use skep_proto::{Error, Result};
 
-use super::ls::size;
+use super::ls::{owner_name, size};
 use super::warn_of_silent;
 use crate::cli::each::Each;
 use crate::cli::{CommandResult, Session, parse};
-use crate::client::{Volumes, term};
+use crate::client::{HeldVolume, Volumes, term};
+use crate::json::volume::owner_word;
 use crate::ui::{Ui, human};
 
 /// Maximum length of an answer, bytes.
@@ -18,7 +20,7 @@ const ANSWER_BYTES_MAX: u64 = 64;
 /// Remove unused volumes on all nodes
 ///
 /// Removes anonymous volumes that no container uses. With --all also those with a name, except the
-/// volumes of slots, which belong to their service as long as it exists.
+/// volumes of services, even of stopped, idle or removed ones: only skep volume rm removes these.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Also remove volumes that have a name
@@ -39,6 +41,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let all = args.all || args.filter.iter().any(|t| is_all(t) && t.value != "false");
     let mut filters: Vec<FilterTerm> = args.filter;
     filters.retain(|term| !is_all(term));
+    if all {
+        let request = VolumesRequest {
+            filters: filters.clone(),
+            ..VolumesRequest::default()
+        };
+        for line in client.volumes(request).await?.held.iter().filter_map(kept) {
+            ui.status(&line);
+        }
+    }
     filters.push(term("dangling", "true"));
     if !all {
         filters.push(term("anonymous", "true"));
@@ -48,7 +59,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         filters,
         ..VolumesRequest::default()
     };
-    let volumes = client.volumes(request).await?;
+    let mut volumes = client.volumes(request).await?;
+    volumes.held.retain(|held| held.volume.record.is_none());
     warn_of_silent(ui, &volumes);
     if !volumes.held.is_empty() && !args.force && !confirmed(ui, &volumes).await? {
         return Ok(());
@@ -68,6 +80,25 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     each.end()
 }
 
+/// Says why a copy that no task needs at present is kept, and how to remove it.
+fn kept(held: &HeldVolume) -> Option<String> {
+    let record = held.volume.record.as_ref()?;
+    let why = match (held.copy().map(|copy| copy.state()), held.volume.owner()) {
+        (Some(State::Outdated), _) => "an outdated copy".to_owned(),
+        (Some(State::Discarded), _) | (_, VolumeOwner::Active) => return None,
+        (_, VolumeOwner::None) => "which no service has mounted yet".to_owned(),
+        (_, state) => format!(
+            "of the {} service {}",
+            owner_word(state),
+            owner_name(record)
+        ),
+    };
+    let copy = format!("{}/{}", held.node, record.name);
+    Some(format!(
+        "Keeping {copy}, {why}; to remove it: skep volume rm {copy}"
+    ))
+}
+
 /// Lists what is to be removed, and asks.
 async fn confirmed(ui: &mut Ui, volumes: &Volumes) -> Result<bool> {
     let total = volumes
@@ -84,6 +115,11 @@ async fn confirmed(ui: &mut Ui, volumes: &Volumes) -> Result<bool> {
         "{} in all. Are you sure you want to continue? [y/N]",
         human::bytes(total)
     ));
+    answers_yes().await
+}
+
+/// Reads the answer to a question from standard input.
+pub(super) async fn answers_yes() -> Result<bool> {
     let answer = tokio::task::spawn_blocking(|| {
         let mut answer = String::new();
         let stdin = std::io::stdin().lock();

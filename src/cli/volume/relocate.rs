@@ -16,18 +16,19 @@ use crate::ui::{Progress, Ui, human};
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Move a volume to another node, and the slot that uses it with it
+/// Move a volume to another node, with the tasks that mount it and their other volumes
 ///
-/// The volume is copied while its task runs. Then the task stops, what has changed is copied, and
-/// the slot's next task starts on the new node. The old copy is removed once that task is healthy.
+/// The volume is copied while its tasks run. Then they stop, what has changed is copied, and they
+/// start on the new node. The old copy is removed once they are healthy. The volume of a stopped
+/// service is only copied.
 ///
-/// This is for volumes of single slots, such as data-{{.Task.Slot}}, and for unused ones.
+/// The managers carry out the move, so it continues if this command is interrupted.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Print nothing but errors and warnings
     #[arg(long, short)]
     quiet: bool,
-    /// NAME, or NODE/NAME where several nodes have one
+    /// NAME for the current copy, or NODE/NAME
     #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::volumes))]
     volume: String,
     /// Node to move it to: id, name or unique prefix
@@ -47,9 +48,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut progress = ui.progress(args.quiet);
     let moved = tokio::select! {
         moved = persist(&client, request, &mut progress) => moved,
-        _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted").hint(
-            "if the task had stopped already, the move goes on: skep volume ls shows where it is",
-        )),
+        _ = tokio::signal::ctrl_c() => Err(
+            Error::precondition("interrupted; the move continues in the background")
+                .hint(watch_hint(&held.volume.name)),
+        ),
     };
     progress.end();
     let moved = moved?;
@@ -57,6 +59,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.status(&told(&held, &moved, &args.node));
     }
     Ok(())
+}
+
+fn watch_hint(name: &str) -> String {
+    format!("skep volume ls --filter name={name} shows the state of the move")
 }
 
 fn told(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
@@ -89,8 +95,11 @@ async fn persist(
             Ok(moved) => return Ok(moved),
             Err(error) => error,
         };
-        if !error.is_retryable() || heard.elapsed() > RETRY_TIMEOUT {
+        if !error.is_retryable() {
             return Err(error);
+        }
+        if heard.elapsed() > RETRY_TIMEOUT {
+            return Err(error.hint(watch_hint(&request.name)));
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
@@ -114,6 +123,7 @@ async fn follow(
             // A line for every step of the progress would fill a log.
             Stage::Copying if progress.is_live() => format!("copying: {bytes}"),
             Stage::Copying => "copying".to_owned(),
+            Stage::Stopping | Stage::Starting if task.is_empty() => continue,
             Stage::Stopping => format!("{task} stops"),
             Stage::Finishing => "copying what has changed".to_owned(),
             Stage::Starting => format!("{task} starts on its new node"),

@@ -1,13 +1,19 @@
 //! `skep volume rm`
 
 use clap_complete::ArgValueCandidates;
-use skep_proto::Code;
+use skep_proto::v1::DiscardVolume;
+use skep_proto::v1::change_volume::Action;
+use skep_proto::{Code, Result};
 
 use crate::cli::each::Each;
 use crate::cli::{CommandResult, Session, completion};
+use crate::client::{Client, split_volume};
 use crate::ui::Ui;
 
-/// Remove volumes that no container uses and no slot owns
+/// Remove volumes that no task or container uses
+///
+/// A copy on a node that is down is deleted when the node returns. One on a node that was removed is
+/// only forgotten: its files stay on that host.
 #[derive(Debug, clap::Args)]
 #[command(visible_alias = "remove")]
 pub struct Args {
@@ -24,11 +30,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut each = Each::default();
     for name in &args.volumes {
-        let removed = async {
-            let held = client.volume(name, false).await?;
-            client.remove_volume(&held).await
-        };
-        let removed = removed.await;
+        let removed = remove(ui, &client, name).await;
         let is_gone = |code| code == Code::NotFound;
         if args.force && removed.as_ref().is_err_and(|error| is_gone(error.code())) {
             continue;
@@ -38,4 +40,61 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     each.end()
+}
+
+async fn remove(ui: &mut Ui, client: &Client, reference: &str) -> Result<()> {
+    let found = client.volume_copies(reference, false).await;
+    let found = found.and_then(|copies| {
+        let held = copies.volumes.clone().only(reference)?;
+        Ok((copies.unreachable(&held).is_none(), held))
+    });
+    let (node, name) = split_volume(reference);
+    let unknown = match found {
+        Ok((true, held)) if !held.copy().is_some_and(|copy| copy.missing) => {
+            return client.remove_volume(&held).await;
+        }
+        Ok((_, held)) => return discard(ui, client, name, &held.node_id).await,
+        Err(error) if error.code() == Code::NotFound => error,
+        Err(error) => return Err(error),
+    };
+    // No engine has the volume, but the swarm may still have a record of it.
+    let Some(record) = client.volume_record(name).await? else {
+        return Err(unknown);
+    };
+    let Some(node) = node else {
+        return discard(ui, client, name, "").await;
+    };
+    let mut copies = record.copies.iter();
+    match copies.find(|copy| copy.node_id == node || copy.hostname.eq_ignore_ascii_case(node)) {
+        Some(copy) => discard(ui, client, name, &copy.node_id).await,
+        None => Err(unknown),
+    }
+}
+
+/// Has the managers remove a node's copy, or without a node the whole volume, and says what happens
+/// to the files.
+async fn discard(ui: &mut Ui, client: &Client, name: &str, node_id: &str) -> Result<()> {
+    let record = client.volume_record(name).await?;
+    let copy = record.as_ref().and_then(|record| record.copy_on(node_id));
+    let discard = Action::Discard(DiscardVolume {
+        node: node_id.to_owned(),
+        ..DiscardVolume::default()
+    });
+    for warning in &client.change_volume(name, discard).await?.warnings {
+        ui.warning(warning);
+    }
+    let Some(copy) = copy.filter(|copy| !copy.missing) else {
+        return Ok(());
+    };
+    let node = &copy.hostname;
+    ui.status(&match client.node(node_id).await {
+        Err(error) if error.code() == Code::NotFound => format!(
+            "{node} is no longer in the swarm: its copy of {name} is forgotten, and the files stay \
+             on that host until you run docker volume rm {name} there."
+        ),
+        _ => {
+            format!("The copy of {name} on {node} is deleted as soon as that node can be reached.")
+        }
+    });
+    Ok(())
 }

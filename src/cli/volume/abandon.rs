@@ -1,0 +1,79 @@
+//! `skep volume abandon`
+
+use clap_complete::ArgValueCandidates;
+use skep_proto::v1::change_volume::Action;
+use skep_proto::v1::{AbandonVolume, SwarmVolume, VolumeCopy};
+use skep_proto::{Code, Error};
+
+use super::ls::owner_name;
+use super::prune::answers_yes;
+use crate::cli::{CommandResult, Session, completion};
+use crate::client::split_volume;
+use crate::ui::{Ui, human};
+
+/// Give up the data of a lost volume, so that its tasks start with an empty one
+///
+/// Nothing is deleted. If the copy's node returns, the copy is outdated: skep volume recover --from
+/// makes it current again, and skep volume rm removes it.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    force: bool,
+    /// Name of the volume
+    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::volumes))]
+    volume: String,
+}
+
+pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    let (node, name) = split_volume(&args.volume);
+    if node.is_some() {
+        let error = Error::invalid("VOLUME", "a volume is abandoned as a whole, not on a node");
+        let hint = format!(
+            "skep volume abandon {name}, or skep volume rm {}",
+            args.volume
+        );
+        return Err(error.hint(hint).into());
+    }
+    let client = session.client().await?;
+    let record = client.volume_record(name).await?.ok_or_else(|| {
+        Error::new(Code::NotFound, format!("no service has a volume {name}"))
+            .hint("skep volume ls lists the volumes and their owners")
+    })?;
+    // Without a current copy nothing is given up, and the managers say why.
+    if let Some(current) = record.current() {
+        for line in at_stake(&record, current, ui.now_ns()) {
+            ui.status(&line);
+        }
+        if !args.force {
+            ui.status("Are you sure you want to continue? [y/N]");
+            if !answers_yes().await? {
+                let error = Error::precondition(format!("volume {name} was not abandoned"));
+                return Err(error.hint("answer y, or add --force").into());
+            }
+        }
+    }
+    let abandon = Action::Abandon(AbandonVolume::default());
+    for warning in &client.change_volume(name, abandon).await?.warnings {
+        ui.warning(warning);
+    }
+    ui.line(name)?;
+    Ok(())
+}
+
+/// Describes what is given up, and the backup that could be restored instead.
+fn at_stake(record: &SwarmVolume, current: &VolumeCopy, now_ns: i64) -> Vec<String> {
+    let (name, node) = (&record.name, &current.hostname);
+    let owner = match owner_name(record) {
+        owner if owner.is_empty() => "the next task".to_owned(),
+        owner => owner,
+    };
+    let mut lines = vec![format!(
+        "This gives up the data of volume {name} on {node}: {owner} starts with an empty volume."
+    )];
+    lines.extend(record.backup.as_ref().map(|backup| {
+        let age = human::ago(now_ns, backup.at_ns);
+        format!("A backup was made {age}; to restore it instead: skep volume recover {name}")
+    }));
+    lines
+}
