@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Availability, Node, NodeState, Task, TaskState};
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::{Availability, Node, NodeState, PlannedVolume, SwarmVolume, Task, TaskState};
 use skep_proto::{Error, Result};
 use tokio::time::Instant;
 
+use super::volumes::{Moves, leaving};
 use crate::cli::rows::Names;
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::client::{Client, term};
@@ -16,12 +18,21 @@ use crate::ui::{Progress, Ui};
 
 /// Polling interval for the tasks that leave the node.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// Time for which a failed or blocked move may last, while no other one runs, before the wait fails.
+const TROUBLE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Waits until no tasks are left on `node`; zero `patience` means no timeout.
-pub async fn wait(ui: &mut Ui, client: &Client, node: &str, patience: Duration) -> CommandResult {
+/// Waits until no tasks are left on `node` and its `planned` volumes have moved; zero `patience`
+/// means no timeout.
+pub async fn wait(
+    ui: &mut Ui,
+    client: &Client,
+    node: &str,
+    planned: &[PlannedVolume],
+    patience: Duration,
+) -> CommandResult {
     let mut progress = ui.progress(false);
     let result = tokio::select! {
-        result = follow(&mut progress, client, node, patience) => result,
+        result = follow(&mut progress, client, node, planned, patience) => result,
         _ = tokio::signal::ctrl_c() => Err(CommandError::said(Exit::NotConverged)),
     };
     progress.end();
@@ -32,33 +43,69 @@ async fn follow(
     progress: &mut Progress<'_>,
     client: &Client,
     reference: &str,
+    planned: &[PlannedVolume],
     patience: Duration,
 ) -> CommandResult {
     let since = Instant::now();
+    let mut untroubled_at = since;
     loop {
-        let (node, left) = look(client, reference).await?;
-        let name = node.hostname().to_owned();
-        if left.is_empty() {
-            progress.rows(&BTreeMap::new());
+        let node = client.node(reference).await?;
+        let names = Names::of(Vec::new(), client.nodes(Vec::new()).await?);
+        let records = client.volume_records().await?;
+        let left = left(client, &node, &names, &records).await?;
+        // Without a terminal, a line for every step of a copy would fill the log.
+        let moves = Moves::of(&node, &records, planned, &names, progress.is_live());
+        let name = node.hostname();
+        let volumes = moves.pending.iter();
+        let volumes = volumes.map(|(name, text)| format!("volume {name} {text}"));
+        let volumes: Vec<String> = volumes.collect();
+        let tasks = left.iter().map(|l| (l.name.clone(), l.line()));
+        let others = volumes.iter().chain(&moves.settled);
+        // Keeps a volume's row in place while its text changes.
+        let key = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
+        progress.rows(
+            &tasks
+                .chain(others.map(|line| (key(line), line.clone())))
+                .collect(),
+        );
+        if left.is_empty() && volumes.is_empty() {
             progress.footer(&format!("{name} is drained: no tasks are left on it"));
             return Ok(());
         }
-        let rows = left.iter().map(|l| (l.name.clone(), l.why.clone()));
-        progress.rows(&rows.collect());
-        let tasks = if left.len() == 1 { "task" } else { "tasks" };
-        progress.footer(&format!("{} {tasks} left on {name}", left.len()));
+        let mut counts = counted(left.len(), "task");
+        if !volumes.is_empty() {
+            counts = format!("{counts} and {}", counted(volumes.len(), "volume"));
+        }
+        progress.footer(&format!("{counts} left on {name}"));
+        match moves.trouble.filter(|_| !moves.is_active) {
+            Some(error) if untroubled_at.elapsed() >= TROUBLE_PATIENCE => {
+                return Err(CommandError::new(Exit::NotConverged, error));
+            }
+            Some(_) => {}
+            None => untroubled_at = Instant::now(),
+        }
         if !patience.is_zero() && since.elapsed() >= patience {
-            return Err(given_up(&name, &left, patience));
+            return Err(given_up(name, &left, volumes, patience));
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
-fn given_up(name: &str, left: &[RemainingTask], patience: Duration) -> CommandError {
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn given_up(
+    name: &str,
+    left: &[RemainingTask],
+    volumes: Vec<String>,
+    patience: Duration,
+) -> CommandError {
     let stuck = left.iter().any(|l| l.is_stuck);
     let which: Vec<String> = left
         .iter()
-        .map(|l| format!("{} {}", l.name, l.why))
+        .map(RemainingTask::line)
+        .chain(volumes)
         .collect();
     let error = Error::precondition(format!(
         "{name} is not drained after {} s: {}",
@@ -84,11 +131,10 @@ pub struct RemainingTask {
     is_stuck: bool,
 }
 
-async fn look(client: &Client, reference: &str) -> Result<(Node, Vec<RemainingTask>)> {
-    let node = client.node(reference).await?;
-    let names = Names::of(Vec::new(), client.nodes(Vec::new()).await?);
-    let left = left(client, &node, &names).await?;
-    Ok((node, left))
+impl RemainingTask {
+    fn line(&self) -> String {
+        format!("{} {}", self.name, self.why)
+    }
 }
 
 /// Returns the tasks left on `node` if it is drained, else none.
@@ -98,7 +144,7 @@ pub async fn left_if_drained(
     names: &Names,
 ) -> Result<Vec<RemainingTask>> {
     match is_drained(node) {
-        true => left(client, node, names).await,
+        true => left(client, node, names, &client.volume_records().await?).await,
         false => Ok(Vec::new()),
     }
 }
@@ -107,7 +153,12 @@ pub fn is_drained(node: &Node) -> bool {
     node.availability() == Availability::Drain
 }
 
-async fn left(client: &Client, node: &Node, names: &Names) -> Result<Vec<RemainingTask>> {
+async fn left(
+    client: &Client,
+    node: &Node,
+    names: &Names,
+    records: &[SwarmVolume],
+) -> Result<Vec<RemainingTask>> {
     let on_node = client.tasks(vec![term("node", node.id())]).await?;
     let on_node: Vec<Task> = on_node
         .into_iter()
@@ -122,17 +173,27 @@ async fn left(client: &Client, node: &Node, names: &Names) -> Result<Vec<Remaini
             slots.insert(task.service_id.clone(), of_service.unwrap_or_default());
         }
         let others = slots.get(&task.service_id).map_or(&[][..], Vec::as_slice);
-        left.push(why(node, task, others, names));
+        left.push(why(node, task, others, names, records));
     }
     left.sort_by(|a, b| crate::ui::table::natural(&a.name, &b.name));
     Ok(left)
 }
 
 /// Explains why `task` is still on the node.
-fn why(node: &Node, task: &Task, others: &[Task], names: &Names) -> RemainingTask {
+fn why(
+    node: &Node,
+    task: &Task,
+    others: &[Task],
+    names: &Names,
+    records: &[SwarmVolume],
+) -> RemainingTask {
     let next = others
         .iter()
         .find(|t| t.id() != task.id() && t.slot == task.slot && t.slot != 0 && t.is_live());
+    let moving = records.iter().find(|record| {
+        let leaves = leaving(record, node.id()).is_some_and(|m| m.stage() != Stage::Stranded);
+        leaves && task.volumes.contains(&record.name)
+    });
     let mut is_stuck = false;
     let why = match next {
         _ if node.state() == NodeState::Down => {
@@ -152,7 +213,10 @@ fn why(node: &Node, task: &Task, others: &[Task], names: &Names) -> RemainingTas
             names.node(&next.node_id),
             next.state().word()
         ),
-        None => "waits its turn: its service lets no more replicas be missing".to_owned(),
+        None => match moving {
+            Some(record) => format!("runs until its volume {} is copied", record.name),
+            None => "waits its turn: its service lets no more replicas be missing".to_owned(),
+        },
     };
     RemainingTask {
         task_id: task.id().to_owned(),
@@ -188,7 +252,7 @@ mod tests {
     fn said(task: &Task, others: &[Task]) -> (String, bool) {
         let two = crate::cli::rows::tests::node("n2", "two", None);
         let names = Names::of(Vec::new(), vec![two]);
-        let left = why(&Node::default(), task, others, &names);
+        let left = why(&Node::default(), task, others, &names, &[]);
         (left.why, left.is_stuck)
     }
 

@@ -9,6 +9,7 @@ mod ps;
 mod rm;
 mod role;
 mod update;
+mod volumes;
 
 use skep_proto::v1::Role;
 pub use update::change;

@@ -30,7 +30,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             node: node.clone(),
             force: args.force,
         });
-        if each.went(ui, client.write(verb).await).is_some() {
+        if let Some(response) = each.went(ui, client.write(verb).await) {
+            for warning in &response.warnings {
+                ui.warning(warning);
+            }
             ui.line(node)?;
         }
     }

@@ -6,29 +6,35 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Availability, NodePermissions, NodeSpec, Role, UpdateNode};
+use skep_proto::v1::{Availability, Node, NodePermissions, NodeSpec, Role, UpdateNode};
 use skep_proto::{Error, Result};
 
-use super::drain;
 use super::moved::move_manager;
-use crate::cli::{CommandError, CommandResult, Session, completion};
+use super::{drain, volumes};
+use crate::cli::service::plan::DryRun;
+use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::client::Client;
 use crate::parse::{self, Pair};
 use crate::ui::Ui;
 
 /// Update a node
+///
+/// A drain moves the node's tasks to other nodes, and their volumes with them. --dry-run lists these
+/// volumes with their sizes and targets.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Availability of the node: active, pause or drain
     #[arg(long, value_name = "WORD", value_parser = availability)]
     availability: Option<Availability>,
-    /// With --availability drain: wait until the node has no tasks left
+    /// With --availability drain: wait until the node's tasks and volumes have left
     #[arg(long, requires = "availability")]
     wait: bool,
     /// Give up waiting after this long; 0 waits for ever
     #[arg(long, value_name = "DURATION", default_value = "10m", requires = "wait",
           value_parser = parse::duration)]
     timeout: i64,
+    #[command(flatten)]
+    dry_run: DryRun,
     /// Role of the node: worker or manager
     #[arg(long, value_name = "ROLE", value_parser = role)]
     role: Option<Role>,
@@ -120,7 +126,20 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 .hint("for example --availability drain, or --label-add zone=eu"),
         ));
     }
-    if args.wait && args.availability != Some(Availability::Drain) {
+    let drains = args.availability == Some(Availability::Drain);
+    if args.dry_run.dry_run && (!drains || args.wait || args.addr.is_some()) {
+        return Err(CommandError::usage(
+            Error::invalid(
+                "--dry-run",
+                "is for --availability drain, without --wait and --addr",
+            )
+            .hint(format!(
+                "skep node update --availability drain --dry-run {}",
+                args.node
+            )),
+        ));
+    }
+    if args.wait && !drains {
         return Err(CommandError::usage(
             Error::invalid("--wait", "is for --availability drain")
                 .hint("other changes of a node are done at once"),
@@ -134,7 +153,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             return Ok(());
         }
     }
-    let warnings = change(&client, &args.node, |spec| {
+    let edit = |spec: &mut NodeSpec| {
         if let Some(availability) = args.availability {
             spec.set_availability(availability);
         }
@@ -151,15 +170,30 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         spec.labels.extend(args.label_add.iter().cloned());
         permit(&args, spec)
-    })
-    .await?;
-    for warning in &warnings {
+    };
+    if args.dry_run.dry_run {
+        let asked = request(&client, &args.node, edit).await;
+        let (node, drain) = asked.map_err(|error| CommandError::new(Exit::NotPlanned, error))?;
+        return volumes::dry_run(ui, &client, &args.dry_run, &node, drain).await;
+    }
+    let mut planned = Vec::new();
+    if drains {
+        let (_, drain) = request(&client, &args.node, edit).await?;
+        match volumes::planned(&client, &drain).await {
+            Ok(volumes) => planned = volumes,
+            Err(error) => ui.warning(&format!("cannot tell which volumes will move: {error}")),
+        }
+    }
+    for warning in &change(&client, &args.node, edit).await? {
         ui.warning(warning);
     }
     ui.line(&args.node)?;
+    for volume in &planned {
+        ui.status(&volumes::describe(volume));
+    }
     if args.wait {
         let patience = Duration::from_nanos(u64::try_from(args.timeout).unwrap_or(0));
-        return drain::wait(ui, &client, &args.node, patience).await;
+        return drain::wait(ui, &client, &args.node, &planned, patience).await;
     }
     Ok(())
 }
@@ -170,17 +204,25 @@ pub async fn change(
     reference: &str,
     edit: impl FnOnce(&mut NodeSpec) -> Result<()>,
 ) -> Result<Vec<String>> {
+    let (_, update) = request(client, reference, edit).await?;
+    Ok(client.write(Verb::UpdateNode(update)).await?.warnings)
+}
+
+/// Returns a node, and the request that edits its spec.
+async fn request(
+    client: &Client,
+    reference: &str,
+    edit: impl FnOnce(&mut NodeSpec) -> Result<()>,
+) -> Result<(Node, UpdateNode)> {
     let node = client.node(reference).await?;
     let mut spec = node.spec.clone().unwrap_or_default();
     edit(&mut spec)?;
-    let response = client
-        .write(Verb::UpdateNode(UpdateNode {
-            node: node.id().to_owned(),
-            version: node.meta().version,
-            spec: Some(spec),
-        }))
-        .await?;
-    Ok(response.warnings)
+    let update = UpdateNode {
+        node: node.id().to_owned(),
+        version: node.meta().version,
+        spec: Some(spec),
+    };
+    Ok((node, update))
 }
 
 #[cfg(test)]
