@@ -121,11 +121,21 @@ fn planned(plan: &PlanResponse) -> Value {
         .fields
         .iter()
         .map(|field| json!({ "path": field.path, "before": field.before, "after": field.after }));
+    let volumes = plan.volumes.iter().map(|volume| {
+        json!({
+            "name": volume.name,
+            "task": volume.task,
+            "size": volume.size_bytes,
+            "to": volume.to_node,
+            "reason": volume.reason,
+        })
+    });
     let verdicts = plan.verdicts.iter().map(|verdict| &verdict.summary);
     json!({
         "version": plan.service_version,
         "tasks": tasks.collect::<Vec<_>>(),
         "fields": fields.collect::<Vec<_>>(),
+        "volumes": volumes.collect::<Vec<_>>(),
         "verdicts": verdicts.collect::<Vec<_>>(),
         "unplaced": plan.unplaced,
         "warnings": plan.warnings,

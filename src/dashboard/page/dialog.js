@@ -1,7 +1,7 @@
 // Asks before anything changes, and shows the plan: what would happen to which task.
 
 import { h, render } from "./dom.js";
-import { plural } from "./format.js";
+import { bytes, plural } from "./format.js";
 import { call } from "./link.js";
 
 const WORDS = { create: "new", replace: "replaced", stop: "stopped", move: "moved", keep: "unchanged" };
@@ -32,11 +32,11 @@ function frame({ title, button, busy, error, ready, submit, close }, ...content)
     h("button", { type: "submit", class: "main", disabled: !ready || busy }, busy ? "…" : button)));
 }
 
-// Asks without a plan: for what is no change of one service.
-export function confirm({ title, text, list, button, act }) {
-  const my = { busy: false, error: null };
-  open((draw, close) => frame({
-    title, button, close, ready: true, ...my,
+// Asks about what is no change of one service. `drain`: the request whose volumes are listed first.
+export function confirm({ title, text, list, button, act, drain }) {
+  const my = { busy: false, error: null, ready: !drain, volumes: [] };
+  const redraw = open((draw, close) => frame({
+    title, button, close, ...my,
     submit: async () => {
       draw(Object.assign(my, { busy: true, error: null }));
       try {
@@ -48,7 +48,26 @@ export function confirm({ title, text, list, button, act }) {
     },
   }, h("p", {}, text), list?.length > 0 && h("ul", { class: "plan" },
     list.slice(0, SHOWN_MAX).map((name) => h("li", {}, name)),
-    list.length > SHOWN_MAX && h("li", { class: "muted" }, `and ${list.length - SHOWN_MAX} more`))));
+    list.length > SHOWN_MAX && h("li", { class: "muted" }, `and ${list.length - SHOWN_MAX} more`)),
+  h("div", { "aria-live": "polite" }, my.ready ? plannedVolumes(my.volumes) : h("p", { class: "muted" }, "Measuring volumes…"))));
+  if (!drain) return;
+  call("plan", drain)
+    .then(({ volumes }) => ({ volumes }), (error) => ({ error }))
+    .then((answer) => redraw(Object.assign(my, answer, { ready: true })));
+}
+
+function plannedVolumes(volumes) {
+  if (!volumes.length) return null;
+  const moving = volumes.filter((volume) => volume.to);
+  const size = bytes(moving.reduce((sum, volume) => sum + (volume.size ?? 0), 0));
+  const total = moving.some((volume) => volume.size === null) ? `at least ${size}` : size;
+  return [
+    h("p", {}, moving.length ? `${plural(moving.length, "volume")} will move (${total}). Tasks keep running until their volumes are copied.` : "No volume will move."),
+    h("ul", { class: "plan volumes" }, volumes.slice(0, SHOWN_MAX).map((volume) => h("li", {},
+      h("span", { class: `act ${volume.to ? "move" : "stop"}` }, volume.to ? "moves" : "stays"), h("strong", {}, volume.name),
+      h("span", { class: "muted" }, `${volume.size === null ? "size unknown" : bytes(volume.size)}${volume.to ? ` → ${volume.to}` : `: ${volume.reason}`}`))),
+    volumes.length > SHOWN_MAX && h("li", { class: "muted" }, `and ${volumes.length - SHOWN_MAX} more`)),
+  ];
 }
 
 // Shows what a change of a service would do, and does it. `number`: a field of `body` to choose.

@@ -69,9 +69,10 @@ export function host({ id, changed }) {
 
 function actions(host) {
   const live = host.tasks.filter((task) => task.look !== "gone");
+  const body = (availability) => ({ verb: "availability", node: host.id, availability });
   const set = (availability, title, text, list) => h("button", {
     disabled: host.availability === availability,
-    onclick: () => confirm({ title: `${title} ${host.name}`, text, list, button: title, act: () => call("do", { verb: "availability", node: host.id, availability }) }),
+    onclick: () => confirm({ title: `${title} ${host.name}`, text, list, button: title, drain: availability === "drain" && body(availability), act: () => call("do", body(availability)) }),
   }, title);
   const names = live.map((task) => taskName(task)).sort(natural);
   return h("div", { class: "buttons" },

@@ -91,6 +91,12 @@ setInterval(() => {
 }, 5000).unref();
 
 function planned(body) {
+  if (body.verb === "availability") {
+    return { volumes: [
+      { name: "shop_db", task: "shop_db.1", size: 3.2 * GIB, to: nodes.find((node) => node.id !== body.node)?.name, reason: "" },
+      { name: "wiki_data", task: "wiki", size: null, to: "", reason: "its service was removed" },
+    ] };
+  }
   const service = services.find((one) => one.id === body.service);
   const own = tasks.filter((task) => task.service === service.id);
   const changes = body.verb === "scale"
