@@ -74,6 +74,13 @@ groups:
           severity: warning
         annotations:
           summary: The backup of volume {{ $labels.volume }} on {{ $labels.node_name }} is overdue for {{ $value | humanizeDuration }}. `skep explain` says why.
+      - alert: SkepVolumeUnavailable
+        expr: skep_volume_unavailable == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Volume {{ $labels.volume }} on {{ $labels.node_name }} is unavailable ({{ $labels.reason }}), so no task that mounts it can start.
       - alert: SkepCertificateExpires
         expr: skep_certificate_expiry_timestamp_seconds - time() < 3 * 86400
         for: 1h

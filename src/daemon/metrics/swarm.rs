@@ -7,7 +7,7 @@ use skep_manager::engine::volume_backups::{self, SlotVolume};
 use skep_manager::state::World;
 use skep_proto::names::{STACK_LABEL, Words};
 use skep_proto::objects::Identified;
-use skep_proto::v1::{BackupStatus, Filter, Service, Task, TaskState};
+use skep_proto::v1::{BackupStatus, Filter, NodeState, Service, Task, TaskState};
 
 use super::text::{Kind, Page};
 
@@ -163,6 +163,35 @@ pub fn write(page: &mut Page, world: &World) {
     nodes(page, world);
     backups(page, world);
     volumes(page, world);
+    unavailable_volumes(page, world);
+}
+
+/// Writes a sample for each volume whose current copy cannot be used.
+fn unavailable_volumes(page: &mut Page, world: &World) {
+    let mut family = page.family(
+        "skep_volume_unavailable",
+        Kind::Gauge,
+        "1 for a volume whose current copy is missing, or on a node that is down or removed.",
+    );
+    for volume in world.volumes() {
+        let Some(copy) = volume.current() else {
+            continue;
+        };
+        let reason = match world.node(&copy.node_id) {
+            None => "node_removed",
+            Some(node) if node.state() == NodeState::Down => "node_down",
+            Some(_) if copy.missing => "missing",
+            Some(_) => continue,
+        };
+        let labels = [
+            ("volume", volume.name.as_str()),
+            ("service_name", &volume.service_name),
+            ("stack", &volume.stack),
+            ("node_name", &copy.hostname),
+            ("reason", reason),
+        ];
+        family.add(&labels, 1.0);
+    }
 }
 
 /// Writes the metrics of scheduled backups of volumes.
@@ -255,7 +284,7 @@ fn nodes(page: &mut Page, world: &World) {
             ("availability", node.availability().word()),
             ("state", node.state().word()),
         ];
-        let is_ready = node.state() == skep_proto::v1::NodeState::Ready;
+        let is_ready = node.state() == NodeState::Ready;
         family.add(&labels, f64::from(u8::from(is_ready)));
     }
     let mut family = page.family(

@@ -191,3 +191,58 @@ fn backups_of_volumes_are_measured_by_service_and_node() {
     }
     assert!(!text.contains("skep_volume_backup_size_bytes"));
 }
+
+#[test]
+fn a_volume_is_unavailable_while_its_current_copy_cannot_be_used() {
+    use skep_proto::v1::{NodeStatus, SwarmVolume, VolumeCopy};
+    let node = |id: &str, state: NodeState| Node {
+        meta: meta(id, 1),
+        status: Some(NodeStatus {
+            state: state.into(),
+            ..NodeStatus::default()
+        }),
+        ..Node::default()
+    };
+    let volume = |name: &str, node: &str, missing| SwarmVolume {
+        meta: meta(name, 1),
+        name: name.into(),
+        copies: vec![VolumeCopy {
+            node_id: node.into(),
+            missing,
+            ..VolumeCopy::default()
+        }],
+        ..SwarmVolume::default()
+    };
+    let objects: [Object; 6] = [
+        node("up", NodeState::Ready).into(),
+        node("down", NodeState::Down).into(),
+        volume("a", "up", false).into(),
+        volume("b", "up", true).into(),
+        volume("c", "down", false).into(),
+        volume("d", "gone", false).into(),
+    ];
+    let put = |object| Change {
+        change: Some(change::Change::Put(Box::new(object))),
+    };
+    let mut world = World::default();
+    world.apply(&Transaction {
+        changes: objects.into_iter().map(put).collect(),
+        ..Transaction::default()
+    });
+    let mut page = Page::new(Format::Prometheus);
+    unavailable_volumes(&mut page, &world);
+    let text = page.finish();
+    let samples = text
+        .lines()
+        .filter(|line| line.starts_with("skep_volume_unavailable{"));
+    let samples: Vec<&str> = samples.collect();
+    assert_eq!(samples.len(), 3, "{text}");
+    let expected = [("b", "missing"), ("c", "node_down"), ("d", "node_removed")];
+    for (sample, (name, reason)) in samples.iter().zip(expected) {
+        assert!(sample.contains(&format!("{{volume=\"{name}\"")), "{sample}");
+        assert!(
+            sample.ends_with(&format!("reason=\"{reason}\"}} 1")),
+            "{sample}"
+        );
+    }
+}
