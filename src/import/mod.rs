@@ -9,6 +9,7 @@
 //! silently, and `skep stack config` accepts every generated file.
 
 pub mod docker;
+pub(crate) mod docker_volumes;
 mod field_use;
 pub mod file;
 mod kube;

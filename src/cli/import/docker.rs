@@ -9,6 +9,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateFile, CreateNetwork, CreateService, Kind, object};
 use skep_proto::{Error, Result};
 
+use super::volumes::{Present, Volumes};
 use crate::cli::file::StoredFile;
 use crate::cli::node::change;
 use crate::cli::{CommandError, CommandResult, Exit, Session};
@@ -27,30 +28,31 @@ pub struct How {
 }
 
 pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> CommandResult {
-    let there = there(socket).await?;
+    let (there, tasks) = there(socket).await?;
     let client = session.client().await;
     let here = match &client {
-        Ok(client) => here(client).await,
+        Ok(client) => tokio::try_join!(here(client), Present::of(client)),
         Err(error) => Err(error.clone()),
     };
-    let here = match here {
+    let (here, present) = match here {
         Ok(here) => here,
         // The plan can be shown without a swarm to apply it to.
         Err(error) if !how.apply => {
             ui.warning(&format!("cannot list what this swarm has already: {error}"));
-            ExistingNames::default()
+            Default::default()
         }
         Err(error) => return Err(error.into()),
     };
     let mut plan = plan(&there, &here);
     let remarks = std::mem::take(&mut plan.remarks);
-    if plan.is_empty() {
+    let mut volumes = Volumes::new(&plan, &there, &tasks, present);
+    if plan.is_empty() && volumes.is_empty() {
         ui.status("All that the Docker Swarm has is here.");
     }
     let failed = match (&client, how.apply) {
-        (Ok(client), true) => apply(ui, client, &plan, how).await?,
+        (Ok(client), true) => apply(ui, client, &plan, &mut volumes, how).await?,
         _ => {
-            show(ui, &plan)?;
+            show(ui, &plan, &volumes)?;
             false
         }
     };
@@ -70,8 +72,8 @@ pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> Com
     }
 }
 
-/// Reads all objects of the engine's swarm.
-async fn there(socket: &str) -> Result<DockerObjects> {
+/// Reads all objects of the engine's swarm, and its tasks.
+async fn there(socket: &str) -> Result<(DockerObjects, Vec<Value>)> {
     let path = match socket.split_once("://") {
         Some(("unix", path)) => path,
         None if socket.starts_with('/') => socket,
@@ -115,13 +117,14 @@ async fn there(socket: &str) -> Result<DockerObjects> {
             networks.extend(serde_json::from_slice::<Value>(answer.body()));
         }
     }
-    Ok(DockerObjects {
+    let objects = DockerObjects {
         services,
         configs: list("/configs").await?,
         secrets: list("/secrets").await?,
         networks,
         nodes: list("/nodes").await?,
-    })
+    };
+    Ok((objects, list("/tasks").await?))
 }
 
 /// Returns the ids of the networks that services use.
@@ -170,7 +173,7 @@ async fn here(client: &Client) -> Result<ExistingNames> {
     })
 }
 
-fn show(ui: &mut Ui, plan: &Plan) -> Result<(), CommandError> {
+fn show(ui: &mut Ui, plan: &Plan, volumes: &Volumes) -> Result<(), CommandError> {
     for network in &plan.networks {
         ui.line(&format!("network {}: create", network.name))?;
     }
@@ -184,6 +187,7 @@ fn show(ui: &mut Ui, plan: &Plan) -> Result<(), CommandError> {
     for secret in &plan.secrets {
         ui.line(&format!("secret {}: to be made by you", secret.name))?;
     }
+    volumes.show(ui)?;
     for service in &plan.services {
         match plan.waits_for(service).as_slice() {
             [] => ui.line(&format!("service {}: create", service.name))?,
@@ -198,7 +202,13 @@ fn show(ui: &mut Ui, plan: &Plan) -> Result<(), CommandError> {
 }
 
 /// Applies the plan; returns whether any part of it failed.
-async fn apply(ui: &mut Ui, client: &Client, plan: &Plan, how: &How) -> Result<bool, CommandError> {
+async fn apply(
+    ui: &mut Ui,
+    client: &Client,
+    plan: &Plan,
+    volumes: &mut Volumes,
+    how: &How,
+) -> Result<bool, CommandError> {
     let mut failed = false;
     for network in &plan.networks {
         ui.line(&format!("Creating network {}", network.name))?;
@@ -229,6 +239,7 @@ async fn apply(ui: &mut Ui, client: &Client, plan: &Plan, how: &How) -> Result<b
             }
         }
     }
+    failed |= !volumes.adopt(ui, client).await?;
     for service in &plan.services {
         let waits = plan.waits_for(service);
         if !waits.is_empty() {
@@ -244,6 +255,7 @@ async fn apply(ui: &mut Ui, client: &Client, plan: &Plan, how: &How) -> Result<b
         ui.line(&format!("Creating service {}", service.name))?;
         let mut spec = service.clone();
         spec.stopped |= how.stopped;
+        volumes.guard(ui, &mut spec);
         let verb = Verb::CreateService(CreateService { spec: Some(spec) });
         failed |= !write(ui, client, verb).await;
     }
@@ -251,7 +263,7 @@ async fn apply(ui: &mut Ui, client: &Client, plan: &Plan, how: &How) -> Result<b
 }
 
 /// Returns whether the write succeeded. Reports a failure, which does not stop the migration.
-async fn write(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
+pub(super) async fn write(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
     match client.write(verb).await {
         Ok(response) => {
             response.warnings.iter().for_each(|w| ui.warning(w));

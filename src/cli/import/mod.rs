@@ -2,6 +2,7 @@
 
 mod docker;
 mod manifest;
+mod volumes;
 
 use super::{CommandError, CommandResult, Session};
 use crate::ui::Ui;

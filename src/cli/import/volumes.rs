@@ -1,0 +1,167 @@
+//! Adopts the volumes of a Docker Swarm's services, and keeps services stopped that would lack theirs.
+
+use serde_json::Value;
+use skep_proto::Result;
+use skep_proto::objects::Identified;
+use skep_proto::v1::change_volume::Action;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{AdoptVolume, Node, Service, ServiceSpec, SwarmVolume, UpdateService};
+
+use crate::cli::CommandResult;
+use crate::client::Client;
+use crate::import::docker::{DockerObjects, Plan};
+use crate::import::docker_volumes::{MISSING_LABEL, Step, UsedVolume, locate};
+use crate::ui::Ui;
+
+/// Objects of this swarm that decide about volumes.
+#[derive(Debug, Default)]
+pub struct Present {
+    nodes: Vec<Node>,
+    records: Vec<SwarmVolume>,
+    /// Stopped services, which an earlier import may have created.
+    stopped: Vec<Service>,
+}
+
+impl Present {
+    pub async fn of(client: &Client) -> Result<Self> {
+        let (nodes, records, mut stopped) = tokio::try_join!(
+            client.nodes(Vec::new()),
+            client.volume_records(),
+            client.services(Vec::new()),
+        )?;
+        stopped.retain(Service::is_stopped);
+        Ok(Self {
+            nodes,
+            records,
+            stopped,
+        })
+    }
+}
+
+/// Volumes of the services that are to be created, or were and have not been started.
+#[derive(Debug)]
+pub struct Volumes {
+    used: Vec<UsedVolume>,
+    /// Services of an earlier import that lacked volumes.
+    held: Vec<Service>,
+}
+
+impl Volumes {
+    pub fn new(plan: &Plan, there: &DockerObjects, tasks: &[Value], present: Present) -> Self {
+        let stopped = present.stopped.iter().filter_map(|s| s.spec.as_ref());
+        let specs: Vec<&ServiceSpec> = plan.services.iter().chain(stopped).collect();
+        let used = locate(&specs, there, tasks, &present.nodes, &present.records);
+        let mut held = present.stopped;
+        held.retain(|s| {
+            s.spec
+                .as_ref()
+                .is_some_and(|s| s.labels.contains_key(MISSING_LABEL))
+        });
+        Self { used, held }
+    }
+
+    /// Whether there is nothing to do.
+    pub fn is_empty(&self) -> bool {
+        self.used.iter().all(|used| used.step == Step::Known)
+    }
+
+    /// Prints the planned adoptions, and warns of obstacles.
+    pub fn show(&self, ui: &mut Ui) -> CommandResult {
+        for used in &self.used {
+            if let Step::Adopt { node, .. } = &used.step {
+                ui.line(&format!("volume {}: adopt on {node}", used.name))?;
+            }
+        }
+        self.warn(ui);
+        Ok(())
+    }
+
+    /// Warns of obstacles; returns whether there are any.
+    fn warn(&self, ui: &mut Ui) -> bool {
+        let mut any = false;
+        for used in &self.used {
+            if let Step::Obstacle(why) = &used.step {
+                let service = &used.service;
+                ui.warning(&format!(
+                    "service {service} would start without its data: {why}"
+                ));
+                any = true;
+            }
+        }
+        any
+    }
+
+    /// Adopts the volumes, and lets services of an earlier import start that have all of theirs now.
+    /// Returns whether everything succeeded.
+    pub async fn adopt(&mut self, ui: &mut Ui, client: &Client) -> std::io::Result<bool> {
+        for used in self.used.clone() {
+            let Step::Adopt { node_id, node } = used.step else {
+                continue;
+            };
+            ui.line(&format!("Adopting volume {} on {node}", used.name))?;
+            let adopt = Action::Adopt(AdoptVolume {
+                node: node_id,
+                stack: used.stack,
+            });
+            match client.change_volume(&used.name, adopt).await {
+                Ok(response) => response.warnings.iter().for_each(|w| ui.warning(w)),
+                Err(error) => {
+                    let why = format!("its volume {} was not adopted: {error}", used.name);
+                    let same = self.used.iter_mut().filter(|other| other.name == used.name);
+                    same.for_each(|other| other.step = Step::Obstacle(why.clone()));
+                }
+            }
+        }
+        let mut succeeded = !self.warn(ui);
+        for service in &self.held {
+            let mut spec = service.spec.clone().unwrap_or_default();
+            let lacked = spec.labels.remove(MISSING_LABEL).unwrap_or_default();
+            if !lacked.split(", ").all(|name| self.has(&spec.name, name)) {
+                continue;
+            }
+            ui.line(&format!("Updating service {}", spec.name))?;
+            let update = Verb::UpdateService(UpdateService {
+                service: service.id().to_owned(),
+                version: service.meta().version,
+                spec: Some(spec),
+                ..UpdateService::default()
+            });
+            succeeded &= super::docker::write(ui, client, update).await;
+        }
+        Ok(succeeded)
+    }
+
+    fn of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a UsedVolume> {
+        self.used.iter().filter(move |used| used.service == service)
+    }
+
+    /// Whether the service gets the data of this volume.
+    fn has(&self, service: &str, name: &str) -> bool {
+        self.of(service)
+            .any(|used| used.name == name && !matches!(used.step, Step::Obstacle(_)))
+    }
+
+    /// Stops a new service that would lack its data, or write to it together with the old task.
+    pub fn guard(&self, ui: &mut Ui, spec: &mut ServiceSpec) {
+        let service = spec.name.clone();
+        let names = self.of(&service).map(|used| used.name.as_str());
+        let missing: Vec<&str> = names.filter(|name| !self.has(&service, name)).collect();
+        if !missing.is_empty() {
+            let missing = missing.join(", ");
+            ui.warning(&format!(
+                "service {service} stays stopped until it has {missing}"
+            ));
+            spec.labels.insert(MISSING_LABEL.into(), missing);
+            spec.stopped = true;
+        }
+        let written = self.of(&service).find(|used| used.is_written);
+        if let Some(used) = written.filter(|_| !spec.stopped) {
+            ui.warning(&format!(
+                "service {service} stays stopped, because its task in the Docker Swarm still writes \
+                 to volume {}; stop that one, then: skep service start {service}",
+                used.name
+            ));
+            spec.stopped = true;
+        }
+    }
+}
