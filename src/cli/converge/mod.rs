@@ -3,6 +3,7 @@
 mod hints;
 mod hopeless;
 mod job;
+mod stop;
 mod update;
 mod view;
 
@@ -64,6 +65,8 @@ enum Goal {
     Run,
     /// The number of tasks is right, whatever their task template, as an update may be in progress.
     Scale,
+    /// The containers of a stopped service end.
+    Stop,
 }
 
 impl Waiting {
@@ -78,6 +81,13 @@ impl Waiting {
     #[must_use]
     pub fn for_scale(mut self) -> Self {
         self.goal = Goal::Scale;
+        self
+    }
+
+    /// Waits for the containers of a stopped service to end.
+    #[must_use]
+    pub fn for_stop(mut self) -> Self {
+        self.goal = Goal::Stop;
         self
     }
 
@@ -100,11 +110,24 @@ pub async fn converge(ui: &mut Ui, client: &Client, id: &str, waiting: &Waiting)
         return Ok(());
     }
     let mut progress = ui.progress(waiting.quiet);
+    let mut warnings = Vec::new();
+    let followed = async {
+        if waiting.goal == Goal::Stop {
+            warnings = stop::wait(&mut progress, client, id, waiting.patience()).await?;
+        }
+        match warnings.is_empty() {
+            true => follow(&mut progress, client, id, waiting).await,
+            false => Ok(()),
+        }
+    };
     let result = tokio::select! {
-        result = follow(&mut progress, client, id, waiting) => result,
+        result = followed => result,
         _ = tokio::signal::ctrl_c() => Err(CommandError::said(Exit::NotConverged)),
     };
     progress.end();
+    for warning in &warnings {
+        ui.warning(warning);
+    }
     if let Err(CommandError {
         exit: Exit::NotConverged,
         error: None,

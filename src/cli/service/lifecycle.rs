@@ -9,6 +9,7 @@ use crate::cli::converge::{Waiting, converge_all};
 use crate::cli::each::Each;
 use crate::cli::{CommandResult, Session, completion};
 use crate::client::Client;
+use crate::import::docker_volumes as import;
 use crate::ui::Ui;
 
 /// Services to act on, and the flags for waiting.
@@ -24,6 +25,8 @@ struct Services {
 }
 
 /// Stop all tasks of services, but keep their specs and numbers of replicas
+///
+/// Returns when the containers have ended. Tasks on nodes that are down are named in a warning.
 #[derive(Debug, clap::Args)]
 pub struct Stop {
     #[command(flatten)]
@@ -50,7 +53,8 @@ pub struct Restart {
     services: Vec<String>,
 }
 
-pub async fn stop(args: Stop, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn stop(mut args: Stop, ui: &mut Ui, session: &Session) -> CommandResult {
+    args.services.waiting = args.services.waiting.for_stop();
     let verb = |service| {
         Verb::SetStopped(SetStopped {
             service,
@@ -61,6 +65,15 @@ pub async fn stop(args: Stop, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 pub async fn start(args: Start, ui: &mut Ui, session: &Session) -> CommandResult {
+    let client = session.client().await?;
+    for reference in &args.services.services {
+        match client.service(reference).await {
+            Ok(service) => import::check_start(&service)?,
+            // Reported below, where it does not keep the others from starting.
+            Err(error) if !error.is_retryable() && error.code() != Code::Timeout => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
     let verb = |service| {
         Verb::SetStopped(SetStopped {
             service,
