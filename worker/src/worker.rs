@@ -23,7 +23,7 @@ use crate::runtime::{DockerRuntime, Owner, Runtime};
 use crate::session::{Session, SessionState};
 use crate::store::{Journal, Store};
 use crate::task::{Board, Tasks, TasksHandle};
-use crate::volumes::Peers;
+use crate::volumes::{Peers, report};
 use crate::{describe, hostname, names, remnants};
 
 /// Time allowed for killing a container beyond its grace period.
@@ -84,6 +84,15 @@ impl Worker {
         let port = images.as_ref().map_or(0, |(_, listener)| {
             listener.local_addr().map_or(0, |addr| addr.port())
         });
+        let board = Arc::new(Board::default());
+        runtime.know_tasks_by(board.clone());
+        let client = runtime.client();
+        let description = watch::Sender::new(NodeDescription {
+            peer_port: port.into(),
+            volumes: report::first(&client).await,
+            ..NodeDescription::default()
+        });
+        let volumes = report::run(client, description.clone());
         let keys = Keys::open(&config.data_dir, config.credentials.clone());
         let networks = Networks::new(&config.node_id, Some(keys));
         let (runtime, bridges) = runtime.on_networks(networks.clone());
@@ -93,13 +102,20 @@ impl Worker {
             networks.nameservers.clone(),
             networks.unanswered.clone(),
         );
-        let mut worker =
-            Self::start_with(config, Arc::new(runtime), networks.clone(), port).await?;
+        let mut worker = Self::start_with(
+            config,
+            Arc::new(runtime),
+            networks.clone(),
+            board,
+            description,
+        )
+        .await?;
         worker
             .others
             .spawn(network::follow(networks, bridges.clone()));
         worker.others.spawn(names);
         worker.others.spawn(remnants);
+        worker.others.spawn(volumes);
         worker.bridges = Some(bridges);
         if let Some((images, listener)) = images {
             images.know(Heard {
@@ -115,15 +131,17 @@ impl Worker {
     /// Starts a worker on any runtime. It receives network tables but creates no networks.
     pub async fn start_on<R: Runtime>(config: WorkerConfig, runtime: Arc<R>) -> Result<Self> {
         let networks = Networks::new(&config.node_id, None);
-        Self::start_with(config, runtime, networks, 0).await
+        let (board, description) = Default::default();
+        Self::start_with(config, runtime, networks, board, description).await
     }
 
-    /// `peer_port`: port for other nodes, which get images and volumes; 0 if disabled.
+    /// `describe_sender` has what only a Docker Engine provides: the port for other nodes, and volumes.
     async fn start_with<R: Runtime>(
         config: WorkerConfig,
         runtime: Arc<R>,
         networks: Arc<Networks>,
-        peer_port: u16,
+        board: Arc<Board>,
+        describe_sender: watch::Sender<NodeDescription>,
     ) -> Result<Self> {
         let folder = config.data_dir.clone();
         let open = move || {
@@ -145,7 +163,6 @@ impl Worker {
         let store = Arc::new(store);
         let journal = Arc::new(journal);
         networks.remember(journal.clone(), said);
-        let board = Arc::new(Board::default());
         let owner = Owner {
             cluster_id: config.credentials.peer().cluster_id,
             node_id: config.node_id.clone(),
@@ -173,12 +190,15 @@ impl Worker {
             restored,
             config.reconcile_interval,
         );
-        let (describe_sender, description) = watch::channel(NodeDescription {
-            peer_port: peer_port.into(),
+        let given = describe_sender.borrow().clone();
+        describe_sender.send_replace(NodeDescription {
+            peer_port: given.peer_port,
+            volumes: given.volumes,
             data_addr: config.data_addr.clone(),
             encryption: networks.encryption.borrow().clone(),
             ..describe::without_engine(&hostname::called(&config.hostname), "")
         });
+        let description = describe_sender.subscribe();
         let (managers_sender, managers) = watch::channel(known.managers);
         let (removed_sender, removed) = watch::channel(known.removed);
         let (state, session) = watch::channel(SessionState {

@@ -8,8 +8,9 @@ use bollard::query_parameters::{
     ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptionsBuilder,
 };
 use skep_proto::v1::{Volume, VolumeUse};
+use skep_proto::volumes::COPY_LABEL;
 
-use crate::runtime::docker::{Client, LABEL_TASK};
+use crate::runtime::docker::{Client, LABEL_TASK, visible_target};
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout of a query.
@@ -28,11 +29,9 @@ pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
         let listed = client.call(ASK_TIMEOUT, ask).await?;
         listed.volumes.unwrap_or_default()
     } else {
-        let ask = |docker: bollard::Docker| async move { docker.inspect_volume(name).await };
-        match client.call(ASK_TIMEOUT, ask).await {
-            Ok(volume) => vec![volume],
-            Err(error) if is_missing(&error) => return Ok(Vec::new()),
-            Err(error) => return Err(error),
+        match inspect(client, name).await? {
+            Some(volume) => vec![volume],
+            None => return Ok(Vec::new()),
         }
     };
     let mut uses = uses(client).await?;
@@ -50,7 +49,16 @@ pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
     Ok(found.into_iter().map(volume).collect())
 }
 
-/// Returns the volume; `None` if it does not exist.
+/// Returns the engine's description of a volume; `None` if it does not exist.
+pub async fn inspect(client: &Client, name: &str) -> Result<Option<bollard::models::Volume>> {
+    let ask = |docker: bollard::Docker| async move { docker.inspect_volume(name).await };
+    match client.call(ASK_TIMEOUT, ask).await {
+        Err(error) if is_missing(&error) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// Returns the volume with its uses; `None` if it does not exist.
 pub async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
     Ok(list(client, name).await?.pop())
 }
@@ -87,7 +95,7 @@ fn mounts(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
     mounts
         .filter(|mount| mount.typ.as_deref() == Some("volume"))
         .filter_map(|mount| {
-            let target = mount.destination.unwrap_or_default();
+            let target = visible_target(&mount.destination.unwrap_or_default()).to_owned();
             let used = VolumeUse {
                 target,
                 ..used.clone()
@@ -97,15 +105,19 @@ fn mounts(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
         .collect()
 }
 
-/// Creates a volume of the driver `local`; succeeds if it exists.
+/// Returns the value of [`COPY_LABEL`] for a new volume.
+pub fn new_copy_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+/// Creates a volume of the driver `local`, as a new copy; succeeds if it exists.
 pub async fn create(client: &Client, name: &str, labels: &BTreeMap<String, String>) -> Result<()> {
-    let labels = labels
-        .iter()
-        .map(|(key, value)| (key.clone(), value.clone()));
+    let mut labels: HashMap<String, String> = labels.clone().into_iter().collect();
+    labels.insert(COPY_LABEL.to_owned(), new_copy_id());
     let wanted = VolumeCreateRequest {
         name: Some(name.to_owned()),
         driver: Some("local".to_owned()),
-        labels: Some(labels.collect()),
+        labels: Some(labels),
         ..VolumeCreateRequest::default()
     };
     let ask = |docker: bollard::Docker| async move { docker.create_volume(wanted).await };

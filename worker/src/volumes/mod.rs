@@ -9,7 +9,7 @@
 
 mod attributes;
 mod disk;
-mod engine;
+pub(crate) mod engine;
 mod extents;
 mod fetch;
 mod head;
@@ -18,6 +18,7 @@ mod offers;
 mod pack;
 mod place;
 mod remove;
+pub(crate) mod report;
 mod serve;
 mod size;
 #[cfg(test)]
@@ -34,6 +35,7 @@ use futures_util::stream::{self, StreamExt};
 use prost::Message;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ListVolumes, ReadVolume, Volume, VolumeList, WriteVolume};
+use skep_proto::volumes::COPY_LABEL;
 use tokio::io::{AsyncRead, AsyncReadExt, duplex};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -190,6 +192,7 @@ async fn read(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
 /// Writes the volume's archive. Returns how many files changed meanwhile.
 fn pack_into(volume: &Volume, root: PathBuf, asked: &ReadVolume, out: Gather) -> io::Result<u64> {
     let mut head = Head::new(&volume.name, volume.labels.clone());
+    head.labels.remove(COPY_LABEL);
     head.still = asked.still;
     let mark = match VolumeFolder::of(volume) {
         Ok(place) if asked.pass => Mark::begin(&place.mark())?,

@@ -21,6 +21,7 @@ mod recovery;
 mod registry;
 mod session;
 mod spec;
+mod volumes;
 
 use std::path::Path;
 use std::time::Duration;

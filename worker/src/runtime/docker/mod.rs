@@ -5,16 +5,20 @@ pub(crate) mod client;
 mod confine;
 mod engine;
 pub(crate) mod ephemeral;
+mod history;
 mod lines;
 mod listen;
 mod mounts;
+mod named;
 mod outlived;
+mod pin;
 mod plain;
 mod port;
 mod probe;
 mod pull;
 mod reach;
 mod spec;
+mod subpath;
 mod view;
 mod ways;
 
@@ -38,10 +42,12 @@ use tokio_stream::wrappers::BroadcastStream;
 
 pub(crate) use self::client::Client;
 use self::engine::Engine;
+use self::pin::Pins;
 use self::probe::Probes;
 use self::pull::Pulls;
 pub(crate) use self::pull::credentials as registry_credentials;
 pub(crate) use self::spec::{LABEL_CLUSTER, LABEL_NODE, LABEL_TASK};
+pub(crate) use self::subpath::visible_target;
 use super::reached::Contact;
 use crate::images::{self, Images};
 
@@ -50,6 +56,7 @@ use super::{
     Result, Runtime, RuntimeError, View, container_name,
 };
 use crate::network::{Bridges, Joined, Networks};
+use crate::task::Board;
 use crate::volumes::Peers;
 
 /// Timeout for a query to the engine.
@@ -85,6 +92,9 @@ pub struct DockerRuntime {
     stops: Semaphore,
     /// Health checks that are made from outside the containers.
     probes: Probes,
+    /// Statuses of this node's tasks; `None`: unknown.
+    board: Option<Arc<Board>>,
+    pins: Pins,
 }
 
 impl DockerRuntime {
@@ -103,6 +113,8 @@ impl DockerRuntime {
             acts: Semaphore::new(operations_max.max(1)),
             stops: Semaphore::new(STOPS_MAX),
             probes: Probes::default(),
+            board: None,
+            pins: Pins::default(),
         }
     }
 
@@ -143,6 +155,11 @@ impl DockerRuntime {
     /// Lets volumes move to and from other nodes.
     pub(crate) fn move_volumes_by(&mut self, peers: Arc<Peers>) {
         self.peers = Some(peers);
+    }
+
+    /// Lets the containers of ended tasks be removed with a volume that they mount.
+    pub(crate) fn know_tasks_by(&mut self, board: Arc<Board>) {
+        self.board = Some(board);
     }
 
     fn filters(&self) -> HashMap<&'static str, Vec<String>> {
@@ -295,7 +312,10 @@ impl Runtime for DockerRuntime {
                 }
                 Ok(seen)
             }
-            Err(RuntimeError::NotFound(_)) => Ok(None),
+            Err(RuntimeError::NotFound(_)) => {
+                self.pins.sweep(&self.client).await;
+                Ok(None)
+            }
             Err(error) => Err(error),
         }
     }
@@ -352,6 +372,7 @@ impl Runtime for DockerRuntime {
             mut body,
             mut notes,
         } = spec::create_body(assignment, &self.owner, engine)?;
+        let expected = named::prepare(&self.client, assignment, &mut body).await?;
         spec::mount_files(&mut body, files);
         spec::join(&mut body, &self.joined(assignment).await?);
         if let (Some(images), Some(container)) = (
@@ -364,12 +385,15 @@ impl Runtime for DockerRuntime {
             .name(&container_name(assignment))
             .build();
         let accesses = access::wanted(&body);
-        let _turn = turn(&self.acts).await?;
+        let turn = turn(&self.acts).await?;
+        let _placeholders = subpath::prepare(&self.client, engine, assignment, &mut body).await?;
         let create = |docker: bollard::Docker| async move {
             docker.create_container(Some(options), body).await
         };
         let created = self.client.call(ACT_TIMEOUT, create).await;
         let created = created.map_err(|error| self.missing_source(error))?;
+        drop(turn);
+        self.confirm(&created.id, assignment, expected).await?;
         notes.extend(created.warnings);
         notes.extend(access::grant(&self.client, accesses).await);
         Ok(Created {
@@ -386,6 +410,7 @@ impl Runtime for DockerRuntime {
             let further = self.joined(assignment).await?.into_iter().skip(1);
             bridges.join(id, further.collect()).await?;
         }
+        self.pin_subpaths(id, assignment).await?;
         let give_up_at = Instant::now() + LET_GO_TIMEOUT;
         loop {
             let _turn = turn(&self.acts).await?;
@@ -446,6 +471,7 @@ impl Runtime for DockerRuntime {
                 docker.remove_container(id, Some(options)).await
             })
             .await;
+        self.pins.sweep(&self.client).await;
         match answer {
             Ok(()) | Err(RuntimeError::NotFound(_)) => Ok(()),
             Err(error) => Err(error),
@@ -506,6 +532,9 @@ impl Runtime for DockerRuntime {
     }
 
     async fn volumes(&self, what: What) -> Result<Contact> {
+        if let What::RemoveVolume(asked) = &what {
+            self.clear_history(&asked.name).await?;
+        }
         crate::volumes::reach(&self.client, self.peers.as_deref(), what).await
     }
 

@@ -8,7 +8,7 @@ use bollard::models::{
 };
 use skep_proto::v1::{ContainerSpec, Mount as MountSpec, MountType};
 
-use super::engine::{API_1_42, API_1_44, API_1_45, Engine};
+use super::engine::{API_1_42, API_1_44, Engine};
 use crate::runtime::template::{Context, expand};
 use crate::runtime::{Result, RuntimeError};
 
@@ -40,7 +40,7 @@ pub fn mounts(
             }
             MountType::Bind => all.mounts.push(one.bind(&options, engine, spec)?),
             MountType::Volume => {
-                let mount = one.volume(context, &options, engine, spec)?;
+                let mount = one.volume(context, &options, spec)?;
                 all.mounts.push(mount);
             }
             MountType::Tmpfs if spec.tmpfs_options.is_empty() => all.mounts.push(one.tmpfs(spec)),
@@ -50,6 +50,20 @@ pub fn mounts(
         }
     }
     Ok(all)
+}
+
+/// Returns the volume, the path inside it and the target of each mount with a subpath.
+pub fn subpaths(
+    context: Context<'_>,
+    container: &ContainerSpec,
+) -> Result<Vec<(String, String, String)>> {
+    let all = container.mounts.iter().enumerate();
+    all.filter(|(_, spec)| !spec.volume_subpath.is_empty())
+        .map(|(index, spec)| {
+            let Place { source, target } = Place::of(context, index, spec)?;
+            Ok((source, spec.volume_subpath.clone(), target))
+        })
+        .collect()
 }
 
 /// Source and target of a mount, with templates expanded.
@@ -141,16 +155,7 @@ impl Place {
         Ok(bind)
     }
 
-    fn volume(
-        self,
-        context: Context<'_>,
-        at: &str,
-        engine: Engine<'_>,
-        spec: &MountSpec,
-    ) -> Result<Mount> {
-        if !spec.volume_subpath.is_empty() {
-            engine.must_know(API_1_45, &format!("{at}: volume-subpath"))?;
-        }
+    fn volume(self, context: Context<'_>, at: &str, spec: &MountSpec) -> Result<Mount> {
         let filled = |what: &str, values: &std::collections::BTreeMap<String, String>| {
             let mut all = HashMap::new();
             for (key, value) in values {

@@ -411,8 +411,7 @@ fn each_kind_of_mount_has_its_options() {
         volume_subpath: "a/b".into(),
         ..volume
     };
-    let error = mounted((1, 41), below.clone()).unwrap_err().to_string();
-    assert!(error.contains("mounts[0]: volume-subpath needs"), "{error}");
+    assert!(mounted((1, 41), below.clone()).is_ok());
     assert!(mounted((1, 45), below).is_ok());
 
     let tmpfs = MountSpec {
