@@ -1,6 +1,9 @@
-//! Wall clock in Unix nanoseconds, the unit of all messages.
+//! Clocks in nanoseconds, the unit of all messages.
 
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use nix::sys::time::TimeValLike;
+use nix::time::ClockId;
 
 /// Returns Unix nanoseconds; 0 for a clock before 1970.
 pub fn now_ns() -> i64 {
@@ -9,4 +12,10 @@ pub fn now_ns() -> i64 {
         .ok()
         .and_then(|d| i64::try_from(d.as_nanos()).ok())
         .unwrap_or(0)
+}
+
+/// Returns the time since the host booted. It is never set, and goes on while the host is suspended.
+pub fn uptime_ns() -> i64 {
+    let uptime = ClockId::CLOCK_BOOTTIME.now();
+    uptime.map_or(0, |uptime| uptime.num_nanoseconds())
 }

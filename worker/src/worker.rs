@@ -22,7 +22,7 @@ use crate::reach::Reached;
 use crate::runtime::{DockerRuntime, Owner, Runtime};
 use crate::session::{Session, SessionState};
 use crate::store::{Journal, Store};
-use crate::task::{Board, Tasks, TasksHandle};
+use crate::task::{Board, Lease, Tasks, TasksHandle};
 use crate::volumes::{Peers, report};
 use crate::{describe, hostname, names, remnants};
 
@@ -146,10 +146,10 @@ impl Worker {
         let folder = config.data_dir.clone();
         let open = move || {
             let opened = Store::open(&folder)?;
-            std::io::Result::Ok((opened, Journal::open(&folder)))
+            std::io::Result::Ok((opened, Journal::open(&folder), Lease::open(&folder)))
         };
         let opened = tokio::task::spawn_blocking(open).await;
-        let ((store, restored, known), (journal, said)) = match opened {
+        let ((store, restored, known), (journal, said), lease) = match opened {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => {
                 return Err(Error::precondition(format!(
@@ -163,6 +163,7 @@ impl Worker {
         let store = Arc::new(store);
         let journal = Arc::new(journal);
         networks.remember(journal.clone(), said);
+        let lease = Arc::new(lease);
         let owner = Owner {
             cluster_id: config.credentials.peer().cluster_id,
             node_id: config.node_id.clone(),
@@ -187,6 +188,7 @@ impl Worker {
             board.clone(),
             store.clone(),
             files.clone(),
+            lease.clone(),
             restored,
             config.reconcile_interval,
         );
@@ -236,6 +238,7 @@ impl Worker {
         let talk = Session {
             board: board.clone(),
             tasks: handle.clone(),
+            lease,
             files: files.clone(),
             networks,
             loads: loads.clone(),

@@ -2,6 +2,8 @@
 //! runtime nor a full stream looks like a dead host. They are also the first to detect a silent
 //! leader.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use skep_proto::transport::{Credentials, Trust, dial};
@@ -13,7 +15,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::dialer;
+use crate::clock::uptime_ns;
 use crate::config::Heartbeats;
+use crate::task::Lease;
 
 /// Heartbeat periods without a reply after which a leader counts as silent.
 const SILENT_PERIODS: u32 = 3;
@@ -28,6 +32,8 @@ const STALL: Duration = Duration::from_millis(250);
 const FIRST_TIMEOUT: Duration = Duration::from_secs(6);
 /// Shortest and longest heartbeat period, whatever a manager asks for.
 const PERIOD: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(60));
+/// Maximum unanswered heartbeats whose send times are kept.
+const UNANSWERED_MAX: usize = 256;
 
 /// Manager that receives heartbeats, and the period between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,11 +77,11 @@ impl Drop for Heartbeater {
 }
 
 impl Heartbeater {
-    /// Starts without a target.
-    pub fn start(mode: Heartbeats, credentials: Credentials) -> Self {
+    /// Starts without a target. Every reply renews `lease`.
+    pub fn start(mode: Heartbeats, credentials: Credentials, lease: Arc<Lease>) -> Self {
         let (target, targets) = watch::channel(None);
         let (lost_sender, lost) = watch::channel(None);
-        let run = run(credentials, targets, lost_sender);
+        let run = run(credentials, lease, targets, lost_sender);
         let mut task = None;
         match mode {
             Heartbeats::SharedRuntime => task = Some(tokio::spawn(run).abort_handle()),
@@ -169,6 +175,7 @@ impl Patience {
 
 async fn run(
     credentials: Credentials,
+    lease: Arc<Lease>,
     mut targets: watch::Receiver<Option<Target>>,
     lost: watch::Sender<Option<(u64, String)>>,
 ) {
@@ -185,7 +192,7 @@ async fn run(
             patience = Patience::with(&target.addr);
         }
         tokio::select! {
-            why = beat(&credentials, &target, &mut patience) => {
+            why = beat(&credentials, &lease, &target, &mut patience) => {
                 lost.send_replace(Some((target.session, why)));
                 // The session ends, and the next one sets another target.
                 if targets.changed().await.is_err() {
@@ -199,12 +206,17 @@ async fn run(
 
 /// Sends heartbeats until the manager stops accepting them; returns why. A connection that breaks
 /// once is replaced, because that alone is no reason to look for another leader.
-async fn beat(credentials: &Credentials, target: &Target, patience: &mut Patience) -> String {
+async fn beat(
+    credentials: &Credentials,
+    lease: &Lease,
+    target: &Target,
+    patience: &mut Patience,
+) -> String {
     let mut sequence = 0;
     let mut failures = 0;
     loop {
         let before = sequence;
-        let error = beat_once(credentials, target, &mut sequence, patience).await;
+        let error = beat_once(credentials, lease, target, &mut sequence, patience).await;
         failures = if sequence > before + 2 {
             1
         } else {
@@ -219,6 +231,7 @@ async fn beat(credentials: &Credentials, target: &Target, patience: &mut Patienc
 
 async fn beat_once(
     credentials: &Credentials,
+    lease: &Lease,
     target: &Target,
     sequence: &mut u64,
     patience: &mut Patience,
@@ -239,6 +252,7 @@ async fn beat_once(
     let (beats, stream) = mpsc::channel(4);
     // The manager may answer the call only after the first heartbeat.
     *sequence += 1;
+    let mut unanswered = VecDeque::from([(*sequence, uptime_ns())]);
     let _ = beats.try_send(Heartbeat {
         sequence: *sequence,
     });
@@ -261,6 +275,12 @@ async fn beat_once(
             reply = replies.message() => match reply {
                 Ok(Some(reply)) => {
                     last = Instant::now();
+                    while let Some(&(sent, at_ns)) = unanswered.front()
+                        && sent <= reply.sequence
+                    {
+                        lease.renew(at_ns);
+                        unanswered.pop_front();
+                    }
                     if reply.period_ns > 0 && period(reply.period_ns) != every {
                         every = period(reply.period_ns);
                         ticks = ticker(every);
@@ -271,6 +291,9 @@ async fn beat_once(
             },
             _ = ticks.tick() => {
                 *sequence += 1;
+                if unanswered.len() < UNANSWERED_MAX {
+                    unanswered.push_back((*sequence, uptime_ns()));
+                }
                 if let Err(mpsc::error::TrySendError::Closed(_)) =
                     beats.try_send(Heartbeat { sequence: *sequence })
                 {

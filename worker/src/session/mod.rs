@@ -1,5 +1,6 @@
 //! Session with the leader: discovery, one stream with statuses up and assignments down, and
-//! heartbeats from a separate thread. Losing the session touches no container.
+//! heartbeats from a separate thread. Losing the session touches no container, except those of
+//! tasks that are to be fenced.
 
 mod dialer;
 mod heartbeat;
@@ -27,7 +28,7 @@ use crate::measure::Loads;
 use crate::network::Networks;
 use crate::reach::Reached;
 use crate::store::{Known, Store};
-use crate::task::{Board, TasksHandle};
+use crate::task::{Board, Lease, TasksHandle};
 
 /// State of the session, for the worker's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,6 +50,8 @@ pub struct Session {
     pub board: Arc<Board>,
     /// Receives the assignments from the leader.
     pub tasks: TasksHandle,
+    /// Renewed by the leader's answers.
+    pub lease: Arc<Lease>,
     /// Receives secrets and configs from the leader.
     pub files: Arc<Files>,
     /// Receives the network tables, and reports how far the kernel has applied them.
@@ -95,7 +98,8 @@ impl Session {
             kept: self.state.borrow().kept.clone(),
         };
         let mut dialer = Dialer::new(self.credentials.clone());
-        let mut heartbeater = Heartbeater::start(mode, self.credentials.clone());
+        let mut heartbeater =
+            Heartbeater::start(mode, self.credentials.clone(), self.lease.clone());
         let mut brief = 0;
         let mut period = Duration::ZERO;
         loop {
@@ -119,6 +123,7 @@ impl Session {
             tracing::info!(leader = %opened.addr, term = known.term, "session open");
             let start = Instant::now();
             let why = self.converse(opened, &mut known, &mut heartbeater).await;
+            self.lease.set_session(false);
             self.publishers.stop_all();
             tracing::info!(%why, "session ended");
             self.state.send_modify(|state| {

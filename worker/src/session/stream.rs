@@ -24,6 +24,7 @@ use super::dialer::Dialer;
 use super::heartbeat::{Heartbeater, Target};
 use super::restored::{placed, update};
 use super::seek::{Answer, Seek};
+use crate::clock::uptime_ns;
 use crate::store::Known;
 
 /// Timeout for a manager's answer whether it leads, including the connection. Long, because
@@ -54,6 +55,8 @@ pub struct Opened {
     welcome: Welcome,
     /// The leader's term.
     pub term: u64,
+    /// Uptime at which the hello was sent.
+    sent_ns: i64,
     /// Description of this node that the leader has received.
     description: NodeDescription,
 }
@@ -198,6 +201,7 @@ impl Session {
         let silence = || tonic::Status::unavailable("it ended the session without a reason");
         let (up, messages) = mpsc::channel(UP_MAX);
         let description = self.description.borrow().clone();
+        let sent_ns = uptime_ns();
         let hello = Hello {
             description: Some(description.clone()),
             tasks: placed(self.board.all(), |id| self.store.place(id)),
@@ -233,6 +237,7 @@ impl Session {
                 down,
                 welcome,
                 term: first.term,
+                sent_ns,
                 description,
             }),
             Some(Down::Notice(notice)) => {
@@ -259,8 +264,12 @@ impl Session {
             mut down,
             welcome,
             term: _,
+            sent_ns,
             description,
         } = opened;
+        self.lease.set_session(true);
+        // The hello counts as a heartbeat, because assignments may arrive before the first reply.
+        self.lease.renew(sent_ns);
         if let Some(managers) = welcome.managers
             && !managers.managers.is_empty()
         {

@@ -30,6 +30,9 @@ const FORMAT: Format = Format {
     steps: &[],
 };
 
+/// File with the time of the last contact with a leader, written only while a task can be fenced.
+pub const LEASE: &str = "lease";
+
 /// Retry interval after a failed write.
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -225,6 +228,8 @@ impl Store {
     pub fn destroy(&self) -> std::io::Result<()> {
         *self.lock() = Pending::default();
         journal::destroy(&self.folder)?;
+        // Most workers have none, and one that stays has lapsed soon.
+        let _ = std::fs::remove_file(self.folder.join(LEASE));
         format::forget(&self.folder)?;
         files::destroy(&self.folder)
     }

@@ -33,7 +33,7 @@ impl Leaving {
 
 impl Machine {
     /// Returns until when a task that is to stop keeps running to drain. `None` if it need not,
-    /// because it never ran, is unhealthy, or was removed by the leader.
+    /// because it never ran, is unhealthy or fenced, or was removed by the leader.
     pub(super) fn drains_until(&mut self, now_ns: i64) -> Option<i64> {
         let assignment = self.assignment.as_ref()?;
         let container = assignment.spec.as_ref()?.container.as_ref()?;
@@ -41,7 +41,8 @@ impl Machine {
         let drain_ns = container.drain_period_ns;
         let period_ns = drain_ns.max(if is_listed { UNLISTED_NS_MAX } else { 0 });
         let serves = self.status.state() == TaskState::Running && self.failure.is_none();
-        if period_ns <= 0 || !self.is_unwanted() || self.forget || !serves {
+        if period_ns <= 0 || !self.is_unwanted() || self.forget || !serves || self.fenced.is_some()
+        {
             return None;
         }
         // A clock that was set back does not extend the drain period.

@@ -10,6 +10,7 @@ use skep_proto::v1::{Assignment, TaskState, TaskStatus};
 use crate::runtime::{Created, Health, Phase, RuntimeError, View, container_name};
 
 use drain::Leaving;
+use fence::Fenced;
 
 /// Stop grace period of a container whose spec sets none.
 const GRACE_NS_DEFAULT: i64 = 10_000_000_000;
@@ -90,6 +91,7 @@ pub struct Machine {
     failure: Option<String>,
     /// Progress of connection draining before the stop signal.
     leaving: Leaving,
+    fenced: Option<Fenced>,
     busy: Option<Operation>,
     /// Warnings from the container's creation, such as options that the engine does not support;
     /// reported once, when the task starts.
@@ -134,6 +136,7 @@ impl Machine {
             auth_withheld: false,
             failure: None,
             leaving: Leaving::default(),
+            fenced: None,
             busy: None,
             notes: String::new(),
             stale: false,
@@ -149,6 +152,7 @@ impl Machine {
     pub fn restored(assignment: Assignment, status: TaskStatus, auth_withheld: bool) -> Self {
         Self {
             leaving: Leaving::restored(&status),
+            fenced: Fenced::restored(&status),
             status,
             auth_withheld,
             ..Self::assigned(assignment, true)
@@ -196,6 +200,7 @@ impl Machine {
             .as_ref()
             .and_then(|a| a.spec.as_ref()?.container.as_ref()?.stop_grace_period_ns)
             .unwrap_or(GRACE_NS_DEFAULT)
+            .min(self.fenced.map_or(i64::MAX, |fenced| fenced.grace_ns))
     }
 
     /// Returns whether nothing of the task runs or will run, so that its resources can be
@@ -358,7 +363,7 @@ impl Machine {
 
     /// Returns whether the task is to stop.
     pub fn is_unwanted(&self) -> bool {
-        self.forget || self.desired >= TaskState::Shutdown
+        self.forget || self.desired >= TaskState::Shutdown || self.fenced.is_some()
     }
 
     fn is_removed(&self) -> bool {
@@ -568,6 +573,8 @@ impl Machine {
 mod died;
 #[path = "drain.rs"]
 mod drain;
+#[path = "fence.rs"]
+mod fence;
 #[path = "member.rs"]
 mod member;
 #[path = "report.rs"]

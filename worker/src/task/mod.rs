@@ -5,9 +5,12 @@
 mod board;
 mod group;
 mod last_line;
+mod lease;
 mod machine;
+mod perform;
 mod set;
 mod watch;
 
 pub use board::Board;
+pub use lease::Lease;
 pub use set::{Tasks, TasksHandle};

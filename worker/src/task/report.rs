@@ -66,6 +66,10 @@ impl Machine {
         if self.is_terminal() {
             return;
         }
+        let (state, message, error) = match state {
+            TaskState::Shutdown if self.fenced.is_some() => self.fenced_end(),
+            _ => (state, message, error),
+        };
         self.starts_again = false;
         self.has_run = self.status.state() == TaskState::Running;
         self.status.set_state(state);

@@ -7,19 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_proto::companions;
-use skep_proto::names::EPHEMERAL_LABEL;
-use skep_proto::v1::{Assignment, Assignments, TaskSpec};
+use skep_proto::v1::Assignments;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+use self::fence::Fence;
 use super::board::Board;
 use super::group::Role;
 use super::last_line;
+use super::lease::Lease;
 use super::machine::{Machine, Next, Operation, Outcome};
+use super::perform::perform;
 use crate::clock::now_ns;
 use crate::files::Files;
-use crate::runtime::{Created, Event, Listed, Result as RuntimeResult, Runtime, RuntimeError};
+use crate::runtime::{Event, Listed, Result as RuntimeResult, Runtime};
 use crate::store::{Store, Stored};
 
 /// Capacity of the input queue; senders wait when it is full.
@@ -111,6 +113,7 @@ pub struct Tasks<R> {
     swept: bool,
     /// Ended tasks whose ports the engine still holds.
     ports_held: watch::Sender<BTreeSet<String>>,
+    fence: Fence,
 }
 
 impl<R: Runtime> Tasks<R> {
@@ -120,6 +123,7 @@ impl<R: Runtime> Tasks<R> {
         board: Arc<Board>,
         store: Arc<Store>,
         files: Arc<Files>,
+        lease: Arc<Lease>,
         restored: Vec<Stored>,
         reconcile_interval: Duration,
     ) -> (Self, TasksHandle, watch::Receiver<String>) {
@@ -141,6 +145,7 @@ impl<R: Runtime> Tasks<R> {
             leaving: None,
             swept: false,
             ports_held: watch::Sender::default(),
+            fence: Fence::new(lease),
         };
         for stored in restored {
             let assignment = stored.assignment.unwrap_or_default();
@@ -164,6 +169,8 @@ impl<R: Runtime> Tasks<R> {
         ));
         let mut reconcile = tokio::time::interval(self.reconcile_interval);
         reconcile.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut lease = tokio::time::interval(fence::CHECK_INTERVAL);
+        lease.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let ids: Vec<String> = self.entries.keys().cloned().collect();
         let mut wake = self.step_all(&ids);
         loop {
@@ -190,6 +197,7 @@ impl<R: Runtime> Tasks<R> {
                     self.look();
                     Vec::new()
                 }
+                _ = lease.tick(), if self.fence.is_needed() => self.check_lease(),
                 () = alarm => {
                     // Steps all state machines, as it is unknown which are due; the others ask for
                     // the same time again.
@@ -390,6 +398,7 @@ impl<R: Runtime> Tasks<R> {
     }
 
     fn step_one(&mut self, task_id: &str) -> Option<i64> {
+        self.guard(task_id);
         let entry = self.entries.get_mut(task_id)?;
         if entry.machine.wants_interrupt()
             && let Some(running) = &entry.running
@@ -478,7 +487,10 @@ impl<R: Runtime> Tasks<R> {
         self.operations.spawn(async move {
             if wants_ports {
                 let free = ports_held.wait_for(BTreeSet::is_empty);
-                let _ = tokio::time::timeout(PORTS_WAIT, free).await;
+                let free = tokio::time::timeout(PORTS_WAIT, free);
+                if unwanted.run_until_cancelled(free).await.is_none() {
+                    return (task_id, Outcome::Interrupted);
+                }
             }
             let mut outcome = perform(
                 runtime.as_ref(),
@@ -511,82 +523,6 @@ impl<R: Runtime> Tasks<R> {
     }
 }
 
-async fn perform<R: Runtime>(
-    runtime: &R,
-    files: Arc<Files>,
-    operation: Operation,
-    assignment: &Assignment,
-    reference: &str,
-    grace_ns: i64,
-    inputs: mpsc::Sender<Input>,
-) -> Outcome {
-    let done = |result: RuntimeResult<()>| match result {
-        Ok(()) => Outcome::Done,
-        Err(error) => Outcome::Failed(error),
-    };
-    match operation {
-        Operation::Inspect => match runtime.inspect(reference).await {
-            Ok(seen) => Outcome::Seen(seen),
-            Err(error) => Outcome::Failed(error),
-        },
-        Operation::Pull => {
-            let task_id = assignment.task_id.clone();
-            // Progress that finds the queue full is dropped; newer progress follows.
-            let progress = Box::new(move |text| {
-                let _ = inputs.try_send(Input::Progress(task_id.clone(), text));
-            });
-            done(runtime.pull(assignment, progress).await)
-        }
-        Operation::Create => match create(runtime, files, assignment).await {
-            Ok(created) => Outcome::Created(created),
-            Err(error) => Outcome::Failed(error),
-        },
-        Operation::Start => done(runtime.start(reference, assignment).await),
-        Operation::Stop => done(runtime.stop(reference, grace_ns).await),
-        Operation::Remove => done(remove(runtime, assignment, reference).await),
-    }
-}
-
-/// Creates the container, after writing the secrets and configs that it mounts.
-async fn create<R: Runtime>(
-    runtime: &R,
-    files: Arc<Files>,
-    assignment: &Assignment,
-) -> RuntimeResult<Created> {
-    let has_files = assignment
-        .spec
-        .as_ref()
-        .and_then(|s| s.container.as_ref())
-        .is_some_and(|c| c.files().next().is_some());
-    if !has_files {
-        return runtime.create(assignment, &[]).await;
-    }
-    let asked = assignment.clone();
-    let mounts = tokio::task::spawn_blocking(move || files.place(&asked))
-        .await
-        .map_err(|e| RuntimeError::Unavailable(format!("writing secrets and configs: {e}")))??;
-    runtime.create(assignment, &mounts).await
-}
-
-/// Removes the container, and the volumes that the task's containers shared with the last of these.
-async fn remove<R: Runtime>(
-    runtime: &R,
-    assignment: &Assignment,
-    reference: &str,
-) -> RuntimeResult<()> {
-    runtime.remove(reference).await?;
-    let mounts = assignment.spec.iter().flat_map(TaskSpec::containers);
-    let mut mounts = mounts.flat_map(|container| &container.mounts);
-    let has_own = mounts.any(|mount| mount.volume_labels.contains_key(EPHEMERAL_LABEL));
-    // What an orphaned container mounted is unknown.
-    if (has_own || assignment.spec.is_none())
-        && let Err(error) = runtime.remove_ephemeral().await
-    {
-        tracing::debug!(%error, "the volumes of ended tasks stay for now");
-    }
-    Ok(())
-}
-
 fn earliest(a: Option<i64>, b: Option<i64>) -> Option<i64> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),
@@ -594,5 +530,7 @@ fn earliest(a: Option<i64>, b: Option<i64>) -> Option<i64> {
     }
 }
 
+#[path = "set_fence.rs"]
+mod fence;
 #[path = "set_groups.rs"]
 mod groups;

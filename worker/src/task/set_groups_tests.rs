@@ -14,7 +14,7 @@ use crate::files::Files;
 use crate::runtime::simulated::{Behaviour, Simulated};
 use crate::runtime::{Owner, Phase};
 use crate::store::Store;
-use crate::task::{Board, TasksHandle};
+use crate::task::{Board, Lease, TasksHandle};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
@@ -39,6 +39,7 @@ impl Host {
             board.clone(),
             store.clone(),
             Arc::new(files),
+            Arc::new(Lease::open(folder.path())),
             restored,
             Duration::from_secs(60),
         );

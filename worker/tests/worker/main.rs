@@ -12,6 +12,7 @@
 
 mod containers;
 mod dockerd;
+mod fence;
 mod images;
 mod leader;
 mod networks;

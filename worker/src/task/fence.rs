@@ -1,0 +1,135 @@
+//! Fencing: a task on a shared volume stops when its node has lost contact with the leader, before the
+//! managers start its replacement elsewhere.
+
+use std::time::Duration;
+
+use skep_proto::v1::{TaskState, TaskStatus};
+
+use super::{Container, Machine};
+use crate::runtime::Phase;
+
+/// Status message while a fenced container stops.
+const STOPPING: &str = "stopping: no leader answers";
+
+/// State of a container that is fenced. It stays so.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Fenced {
+    /// Upper limit of its stop grace period.
+    pub(super) grace_ns: i64,
+}
+
+impl Fenced {
+    /// Restores the state after an agent's restart.
+    pub(super) fn restored(status: &TaskStatus) -> Option<Self> {
+        (status.message == STOPPING).then_some(Self { grace_ns: i64::MAX })
+    }
+}
+
+impl Machine {
+    /// Returns how long the task may go on without a leader; `None` if there is no limit, or if it has
+    /// ended or is fenced already.
+    pub fn fence_after_ns(&self) -> Option<i64> {
+        let after_ns = self.assignment.as_ref()?.fence_after_ns;
+        (after_ns > 0 && self.fenced.is_none() && !self.is_terminal()).then_some(after_ns)
+    }
+
+    /// Stops the container for good, without draining and within `grace_ns`. Has no effect until it
+    /// has been inspected, so that one that has exited by itself keeps its result.
+    pub fn fence(&mut self, grace_ns: i64, now_ns: i64) {
+        match &self.container {
+            Container::Unknown => {}
+            Container::Present(view) if view.phase == Phase::Exited && !self.starts_again => {}
+            _ => {
+                self.fenced = Some(Fenced { grace_ns });
+                self.not_before_ns = 0;
+                self.say(STOPPING, now_ns);
+            }
+        }
+    }
+
+    /// Returns the final state, message and error of a task that was stopped by its fence.
+    pub(super) fn fenced_end(&self) -> (TaskState, &'static str, String) {
+        let after_ns = self.assignment.as_ref().map_or(0, |a| a.fence_after_ns);
+        let error = format!(
+            "fenced: its node had no answer from a leader for {:?}, and stopped the task so that \
+             a replacement can use its shared volume",
+            Duration::from_nanos(after_ns.unsigned_abs())
+        );
+        (TaskState::Failed, "fenced", error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::v1::Assignment;
+
+    use super::super::tests::{assignment, drive, running, view};
+    use super::*;
+    use crate::task::machine::{Next, Operation, Outcome};
+
+    fn guarded(desired: TaskState) -> Assignment {
+        let mut assignment = assignment(desired);
+        assignment.fence_after_ns = 2_000_000_000;
+        let spec = assignment.spec.get_or_insert_default();
+        spec.container.get_or_insert_default().drain_period_ns = 1_000;
+        assignment
+    }
+
+    fn seen(phase: Phase) -> (Operation, Outcome) {
+        (Operation::Inspect, Outcome::Seen(Some(view(phase))))
+    }
+
+    fn assert_fenced(machine: &mut Machine) {
+        assert_eq!(machine.next(9), Next::Idle);
+        assert_eq!(machine.status().state(), TaskState::Failed);
+        assert!(machine.status().error.contains("from a leader for 2s"));
+    }
+
+    #[test]
+    fn a_running_task_stops_without_draining_and_fails() {
+        for desired in [TaskState::Running, TaskState::Shutdown] {
+            let mut machine = running();
+            assert_eq!(machine.fence_after_ns(), None);
+            machine.assign(guarded(desired));
+            assert_eq!(machine.fence_after_ns(), Some(2_000_000_000));
+            machine.fence(7, 1);
+            assert_eq!((machine.grace_ns(), machine.fence_after_ns()), (7, None));
+            let steps = vec![(Operation::Stop, Outcome::Done), seen(Phase::Exited)];
+            drive(&mut machine, steps);
+            assert_fenced(&mut machine);
+        }
+    }
+
+    #[test]
+    fn a_task_that_has_not_started_never_does() {
+        let mut new = Machine::assigned(guarded(TaskState::Running), false);
+        new.fence(7, 1);
+        assert_fenced(&mut new);
+        let mut prepared = Machine::assigned(guarded(TaskState::Ready), true);
+        drive(&mut prepared, vec![seen(Phase::Created)]);
+        prepared.fence(7, 1);
+        prepared.assign(guarded(TaskState::Running));
+        assert_fenced(&mut prepared);
+    }
+
+    #[test]
+    fn a_restarted_agent_goes_on_stopping() {
+        let mut before = running();
+        before.fence(7, 1);
+        let status = before.status().clone();
+        let mut machine = Machine::restored(guarded(TaskState::Running), status, false);
+        drive(&mut machine, vec![seen(Phase::Running)]);
+        assert_eq!(machine.next(2), Next::Run(Operation::Stop));
+    }
+
+    #[test]
+    fn a_container_that_had_finished_keeps_its_result() {
+        let mut machine = running();
+        machine.touched();
+        machine.fence(7, 1);
+        drive(&mut machine, vec![seen(Phase::Exited)]);
+        machine.fence(7, 2);
+        assert_eq!(machine.next(2), Next::Idle);
+        assert_eq!(machine.status().state(), TaskState::Complete);
+    }
+}

@@ -1,0 +1,91 @@
+//! Fencing in the event loop: watches the lease while a task depends on it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_proto::companions;
+use tokio::task::JoinHandle;
+
+use super::Tasks;
+use crate::clock::now_ns;
+use crate::runtime::Runtime;
+use crate::task::Lease;
+
+/// Interval at which the lease is checked and saved. One timer for its end would be late after a
+/// suspend, which timers do not count.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The lease, and the containers that depend on it.
+pub(super) struct Fence {
+    lease: Arc<Lease>,
+    guarded: BTreeSet<String>,
+    saving: Option<JoinHandle<()>>,
+}
+
+impl Fence {
+    pub(super) fn new(lease: Arc<Lease>) -> Self {
+        Self {
+            lease,
+            guarded: BTreeSet::new(),
+            saving: None,
+        }
+    }
+
+    /// Whether a container depends on the lease.
+    pub(super) fn is_needed(&self) -> bool {
+        !self.guarded.is_empty()
+    }
+}
+
+impl<R: Runtime> Tasks<R> {
+    /// Fences the container if the lease has lapsed for it. Called before each of its steps.
+    pub(super) fn guard(&mut self, id: &str) {
+        let Some(after_ns) = self.fence_after_ns(id) else {
+            return;
+        };
+        if !self.fence.guarded.contains(id) {
+            self.fence.guarded.insert(id.to_owned());
+        }
+        if self.fence.lease.has_lapsed(after_ns) {
+            // The managers wait for the grace period of the main container.
+            let main = self.entries.get(companions::split(id).0);
+            let grace_ns = main.map_or(i64::MAX, |main| main.machine.grace_ns());
+            if let Some(entry) = self.entries.get_mut(id) {
+                entry.machine.fence(grace_ns, now_ns());
+            }
+        }
+    }
+
+    /// Saves the lease, and returns the containers for which it has lapsed.
+    pub(super) fn check_lease(&mut self) -> Vec<String> {
+        let lease = self.fence.lease.clone();
+        let mut lapsed = Vec::new();
+        for id in std::mem::take(&mut self.fence.guarded) {
+            match self.fence_after_ns(&id) {
+                Some(after_ns) if lease.has_lapsed(after_ns) => lapsed.push(id),
+                Some(_) => {
+                    self.fence.guarded.insert(id);
+                }
+                None => {}
+            }
+        }
+        if self
+            .fence
+            .saving
+            .as_ref()
+            .is_none_or(JoinHandle::is_finished)
+        {
+            self.fence.saving = Some(tokio::task::spawn_blocking(move || {
+                if let Err(error) = lease.save() {
+                    tracing::debug!(%error, "cannot save the time of the last heartbeat");
+                }
+            }));
+        }
+        lapsed
+    }
+
+    fn fence_after_ns(&self, id: &str) -> Option<i64> {
+        self.entries.get(id)?.machine.fence_after_ns()
+    }
+}
