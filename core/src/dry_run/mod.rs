@@ -5,6 +5,7 @@
 //! so that plan and write cannot differ.
 
 mod diff;
+mod drain;
 
 pub(crate) use diff::POOL;
 
@@ -37,6 +38,9 @@ pub fn plan(
     seed: Seed,
     foresee: Foresee,
 ) -> Result<PlanResponse> {
+    if let Some(Verb::UpdateNode(_)) = &request.verb {
+        return drain::plan(world, request, now, seed, foresee);
+    }
     let of_service = matches!(
         request.verb,
         Some(
@@ -54,7 +58,7 @@ pub fn plan(
     if !of_service {
         return Err(Error::new(
             Code::Unsupported,
-            "only a change of one service can be planned",
+            "only a change of one service or node can be planned",
         )
         .hint(
             "plan a service create, update, scale, rollback, restart, stop, start, rebalance or rm",

@@ -16,6 +16,7 @@ use super::dirty::Wake;
 use super::draft::Draft;
 use super::explain::span;
 use super::schedule::name_of;
+use super::volumes::{listed, only_copies};
 use super::{Planner, Reason};
 use crate::state::change::put;
 use crate::state::departure::removal;
@@ -106,7 +107,9 @@ impl Planner {
         let homes = homes(&draft.world);
         let is_due = |node: &&Arc<Node>| {
             let seen = now.saturating_sub(since(node).max(from));
-            seen >= limit && !homes.contains(node.id())
+            seen >= limit
+                && !homes.contains(node.id())
+                && only_copies(&draft.world, node.id()).next().is_none()
         };
         let due: Vec<&Arc<Node>> = absent.iter().filter(is_due).collect();
         for node in due {
@@ -153,6 +156,18 @@ pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
         return Vec::new();
     };
     let name = name_of(node);
+    let copies: Vec<&str> = only_copies(world, node.id())
+        .map(|v| v.name.as_str())
+        .collect();
+    if !copies.is_empty() {
+        return vec![
+            format!(
+                "it is not forgotten, because it has the only copy of {}",
+                listed(&copies)
+            ),
+            format!("try: skep node rm {name} if it is gone for good"),
+        ];
+    }
     let kept = slots_at_home(world, node.id());
     if let Some((service, slot)) = kept.first() {
         let named: Vec<String> = kept

@@ -11,7 +11,7 @@ use super::draft::Draft;
 use super::schedule::filter::Wants;
 use super::schedule::name_of;
 use super::slot::{counts, is_outdated};
-use super::{Because, Planner, Reason};
+use super::{Because, Planner, Reason, volumes};
 use crate::state::SlotKey;
 
 impl Planner {
@@ -33,6 +33,7 @@ impl Planner {
                     n.state() == NodeState::Ready && n.availability() == Availability::Active
                 })
                 && !is_outdated(&draft.world, &service, &wants, task)
+                && volumes::reason_to_stop(&draft.world, task).is_none()
         };
         let Some(old) = records.iter().rfind(came_back) else {
             return;

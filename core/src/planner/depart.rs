@@ -15,7 +15,7 @@ use super::dirty::Wake;
 use super::draft::Draft;
 use super::restart::{may_follow, policy};
 use super::slot::{NewTask, age, counts, ended_by_itself};
-use super::{Because, Planner, disconnect, home, update};
+use super::{Because, Planner, disconnect, home, update, volumes};
 use crate::state::service::addresses::are_chosen;
 use crate::state::{Nanos, SlotKey, World};
 
@@ -28,16 +28,18 @@ pub(super) fn starts_first(service: &Service) -> bool {
     update.is_some_and(|u| u.order() == UpdateOrder::StartFirst)
 }
 
-/// Whether a leaving task's successor runs beside it. It does not if the slot has its own volume,
-/// which is on one node: the task stops, and the slot waits for that node.
-pub(super) fn goes_ahead(service: &Service, slot: u64) -> bool {
-    starts_first(service) && home::of(service, slot).is_none()
+/// Whether a leaving task's successor runs beside it. It does not if the task's data is on its node:
+/// the task stops, and the slot waits for that node.
+pub(super) fn goes_ahead(world: &World, service: &Service, task: &Task) -> bool {
+    starts_first(service)
+        && home::of(service, task.slot).is_none()
+        && !volumes::has_data_on_node(world, task)
 }
 
 /// Whether a running task gets a successor, instead of a plain stop, when its node is drained.
-fn takes_care(service: &Service, task: &Task) -> bool {
+fn takes_care(world: &World, service: &Service, task: &Task) -> bool {
     let followed = || {
-        goes_ahead(service, task.slot)
+        goes_ahead(world, service, task)
             || budget(service).is_some()
             || may_follow(&policy(service), task, 0)
     };
@@ -53,7 +55,7 @@ fn takes_care(service: &Service, task: &Task) -> bool {
 /// Whether `task` runs on a drained node only until its
 /// successor is prepared, and stops before that one starts.
 pub(super) fn stops_first(world: &World, service: &Service, task: &Task) -> bool {
-    leaves(world, service, task) == Some(Because::NodeDrained) && !goes_ahead(service, task.slot)
+    leaves(world, service, task) == Some(Because::NodeDrained) && !goes_ahead(world, service, task)
 }
 
 /// Returns how many replicas may be missing while tasks are moved; `None`: any number.
@@ -76,20 +78,28 @@ pub(super) fn leaves(world: &World, service: &Service, task: &Task) -> Option<Be
         return Some(Because::Rebalanced);
     }
     let node = world.node(&task.node_id)?;
-    let drained = node.availability() == Availability::Drain && takes_care(service, task);
+    let drained = node.availability() == Availability::Drain
+        && takes_care(world, service, task)
+        && !volumes::awaits_move(world, task);
     drained.then_some(Because::NodeDrained)
 }
 
 /// Whether `task` is not replaced at once although its node is drained or
-/// down, because it leaves gracefully or its service waits for the node.
-pub(super) fn stays(service: &Service, task: &Task, node: &Node, now: Nanos) -> bool {
+/// down, because it leaves gracefully or with its volumes, or its service waits for the node.
+pub(super) fn stays(
+    world: &World,
+    service: &Service,
+    task: &Task,
+    node: &Node,
+    now: Nanos,
+) -> bool {
     if task.slot == 0 || task.is_terminal() || service.is_job() {
         return false;
     }
     let drained = node.availability() == Availability::Drain;
     match node.state() {
         NodeState::Down => !drained && disconnect::holds(service, node, now),
-        _ => drained && takes_care(service, task),
+        _ => drained && (takes_care(world, service, task) || volumes::awaits_move(world, task)),
     }
 }
 
@@ -157,7 +167,7 @@ impl Planner {
             let Some((task, because)) = records.iter().find_map(leaving) else {
                 continue;
             };
-            let first = because == Because::Rebalanced || goes_ahead(service, key.slot);
+            let first = because == Because::Rebalanced || goes_ahead(&draft.world, service, &task);
             if !first {
                 if budget.is_some_and(|most| missing >= most) {
                     continue;

@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
+use skep_proto::v1::{Cluster, Node, NodeDescription, NodeState, Service, Task, TaskState};
 
 use super::absent;
+use crate::state::service::is_singleton;
+use crate::state::volume::reported_changes;
 use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup};
 
 /// Object that is re-evaluated when its timer is due.
@@ -17,6 +19,7 @@ pub(super) enum Wake {
     Node(String),
     /// Service with a task whose dependency timeout may be over.
     Gate(String),
+    Volume(String),
     /// Workers that are down and may be gone for good.
     Absent,
 }
@@ -33,6 +36,13 @@ pub(super) struct Dirty {
     pub services: BTreeSet<String>,
     /// Tasks whose resource usage, or place in the queue, may have changed.
     pub tasks: BTreeSet<Id>,
+    /// Volumes whose records or moves may have to change.
+    pub volumes: BTreeSet<String>,
+    /// Volumes with the service of a task that changed, or with "" if a node's report did. Most
+    /// volumes that many tasks mount need no evaluation for that.
+    pub touched: BTreeSet<(String, String)>,
+    /// Whether moves that found no target may find one now.
+    pub targets: bool,
     /// Nodes that may accept tasks which they refused before.
     pub placing: BTreeSet<String>,
     /// Nodes that were down and are back.
@@ -73,7 +83,11 @@ impl Dirty {
         for service in world.services() {
             dirty.slots.extend(super::hold::slots(service));
         }
+        dirty
+            .volumes
+            .extend(world.volumes().map(|v| v.name.clone()));
         for task in world.tasks() {
+            dirty.touch_volumes(task);
             dirty.tasks.insert(task.id().into());
             dirty.slots.insert(SlotKey::of(task));
         }
@@ -92,7 +106,8 @@ impl Dirty {
                 }
                 Changed::Task(before, after) => self.task(before.as_deref(), after.as_deref()),
                 // Services refer to secrets and configs in their specs, whose changes are observed.
-                Changed::Secret(..) | Changed::Config(..) | Changed::Volume(..) => {}
+                Changed::Secret(..) | Changed::Config(..) => {}
+                Changed::Volume(..) => drop(self.volumes.insert(changed.key().1.to_owned())),
                 Changed::Network(..) => self.let_go = true,
             }
         }
@@ -102,7 +117,7 @@ impl Dirty {
         let limit = |c: Option<&Cluster>| c.map(super::reap::history_limit);
         let placing = |c: Option<&Cluster>| {
             let spec = c.and_then(|c| c.spec.as_ref());
-            spec.map(|s| (s.strategy, s.preemption))
+            spec.map(|s| (s.strategy, s.preemption, s.ignore_volumes))
         };
         let forgets = |c: Option<&Cluster>| absent::limit(c.and_then(|c| c.spec.as_ref()));
         self.absent |= forgets(before) != forgets(after);
@@ -112,6 +127,7 @@ impl Dirty {
             || placing(before) != placing(after)
             || evens(before) != evens(after)
             || backs_up(before) != backs_up(after)
+            || before.map(|c| c.level) != after.map(|c| c.level)
         {
             self.all = true;
         }
@@ -121,6 +137,9 @@ impl Dirty {
         let Some(node) = after.or(before) else { return };
         self.absent |=
             before.is_some_and(absent::is_absent) != after.is_some_and(absent::is_absent);
+        let reported = reported_changes(before, after);
+        self.touched
+            .extend(reported.map(|name| (name.to_owned(), String::new())));
         let same = match (before, after) {
             (Some(b), Some(a)) => same_for_tasks(b, a),
             _ => false,
@@ -128,6 +147,7 @@ impl Dirty {
         if same {
             return;
         }
+        self.targets = true;
         self.nodes.insert(node.id().to_owned());
         self.placing.insert(node.id().to_owned());
         let was_down = before.is_some_and(|n| n.state() == NodeState::Down);
@@ -167,6 +187,7 @@ impl Dirty {
         };
         if !same {
             self.fleets.insert(service.id().to_owned());
+            self.targets = true;
         }
         self.services.insert(service.id().to_owned());
     }
@@ -178,13 +199,28 @@ impl Dirty {
         if let Some(task) = after.or(before) {
             self.slots.insert(SlotKey::of(task));
             self.tasks.insert(task.id().into());
+            self.touch_volumes(task);
         }
+        let uses = |task: Option<&Task>| task.map(|t| (t.holds_resources(), t.is_live()));
+        self.targets |= uses(before) != uses(after);
         if let (Some(before), Some(after)) = (before, after)
             && before.state() == TaskState::Running
             && after.is_terminal()
         {
             let since = before.status.as_ref().map_or(0, |s| s.applied_at_ns);
             self.ran_since.insert(after.id().to_owned(), since);
+        }
+    }
+
+    /// Marks the volumes that a task mounts.
+    pub fn touch_volumes(&mut self, task: &Task) {
+        for name in &task.volumes {
+            if task.fence_after_ns > 0 {
+                // Its replacement may wait for it.
+                self.volumes.insert(name.clone());
+            } else {
+                self.touched.insert((name.clone(), task.service_id.clone()));
+            }
         }
     }
 
@@ -225,6 +261,9 @@ impl Dirty {
                 Some(Wake::Gate(id)) => {
                     self.gates.insert(id);
                 }
+                Some(Wake::Volume(name)) => {
+                    self.volumes.insert(name);
+                }
                 Some(Wake::Absent) => self.absent = true,
                 None => break,
             }
@@ -262,6 +301,7 @@ fn same_for_slots(before: &Service, after: &Service) -> bool {
         && before.job_status == after.job_status
         && runs(before) == runs(after)
         && waits_for(before) == waits_for(after)
+        && before.spec.as_ref().map(is_singleton) == after.spec.as_ref().map(is_singleton)
 }
 
 /// Whether every slot kept its home node.
@@ -277,10 +317,17 @@ fn keeps_homes(before: &Service, after: &Service) -> bool {
 /// Whether everything that placed or waiting tasks depend on is unchanged.
 fn same_for_tasks(before: &Node, after: &Node) -> bool {
     let addr = |n: &Node| n.status.as_ref().map(|s| s.addr.clone());
+    // A node's volumes concern only the tasks that mount them.
+    let described = |n: &Node| {
+        let description = n.description.clone();
+        description.map(|d| NodeDescription { volumes: None, ..d })
+    };
+    let lists_all = |n: &Node| n.lacks_volume("");
     before.state() == after.state()
         && before.spec == after.spec
         && before.role == after.role
-        && before.description == after.description
+        && (before.description == after.description
+            || (described(before) == described(after) && lists_all(before) == lists_all(after)))
         && addr(before) == addr(after)
 }
 

@@ -19,7 +19,7 @@ use super::schedule::name_of;
 use super::slot::records;
 use super::{
     depart, explain_crashes, explain_moves, follow_image, hold, jobs, order, restart, slot, survey,
-    update, volume_backups,
+    update, volume_backups, volumes,
 };
 use crate::state::service::scaling::hold_ns;
 use crate::state::{Nanos, SlotKey, World};
@@ -29,7 +29,7 @@ const NAMED_MAX: usize = 3;
 
 /// Explains why a service's tasks, or one task, are or are not where they should be;
 /// the state of a node; or what is wrong in a stack or the whole swarm. `id` is the
-/// full id of a service, task or node, the name of a stack, or empty for the swarm.
+/// full id of a service, task or node, the name of a stack or volume, or empty for the swarm.
 ///
 /// # Errors
 /// `CODE_NOT_FOUND` when nothing has this `id`.
@@ -46,7 +46,9 @@ pub fn explain(world: &World, id: &str, now: Nanos) -> Result<Explanation> {
     if let Some(node) = world.node(id) {
         return Ok(survey::node(world, node, now));
     }
-    survey::of_stack(world, id, now).ok_or_else(|| Error::not_found("service", id))
+    let found = survey::of_stack(world, id, now);
+    let found = found.or_else(|| Some(volumes::explain(world, world.volume(id)?, now)));
+    found.ok_or_else(|| Error::not_found("service", id))
 }
 
 /// Running and desired tasks of a service, as numbers and as a headline.
@@ -72,7 +74,7 @@ pub(super) fn summed(world: &World, service: &Arc<Service>, live: &[Arc<Task>]) 
     {
         spec.max_concurrent().min(spec.total_completions())
     } else if service.is_global() {
-        count(world.nodes().filter(|n| takes_part(service, n)))
+        count(world.nodes().filter(|n| takes_part(world, service, n)))
     } else {
         service.replicas()
     };
@@ -125,6 +127,8 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation 
     for task in &live {
         notes.extend(task_notes(&mut counts, task));
     }
+    let of_volumes = volumes::notes_of_service(world, service, &live, now);
+    notes.extend(of_volumes.into_iter().map(note));
     notes = folded(notes);
     notes.extend(finished_notes(world, service, now));
     notes.extend(node_notes(world, &live, now));
@@ -155,6 +159,12 @@ fn of_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
     match service {
         Some(service) if task.is_live() => {
             notes.extend(task_notes(&mut Counts::new(world, service, now), task));
+            let mounted = world.volumes_of_task(task);
+            notes.extend(
+                mounted
+                    .flat_map(|v| volumes::notes(world, v, now))
+                    .map(note),
+            );
         }
         Some(service) => {
             let key = SlotKey::of(task);
@@ -313,7 +323,9 @@ fn task_notes(counts: &mut Counts<'_>, task: &Task) -> Vec<Note> {
     }
     let moves = explain_moves::note(counts, task);
     notes.extend(moves.map(|text| about(task, text)));
-    if task.desired() == TaskState::Ready {
+    if let Some(text) = volumes::fence_note(world, service, task, now) {
+        notes.push(about(task, text));
+    } else if task.desired() == TaskState::Ready {
         let mut records = records(world, &SlotKey::of(task));
         if records
             .iter()

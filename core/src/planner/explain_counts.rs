@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Service, Task, Verdict};
+use skep_proto::v1::{Node, Service, Task, Verdict};
 
 use super::addresses::{none_free, wants_within};
 use super::chosen::held_back;
-use super::home::pinned_to;
 use super::schedule::filter::Wants;
 use super::schedule::verdict::Tally;
 use super::schedule::{Affinities, Usage};
+use super::volumes::{self, Spot};
 use crate::state::{Nanos, World};
 
 /// Counts for the tasks of `service`, each made when it is first needed.
@@ -68,8 +68,21 @@ impl<'a> Counts<'a> {
         if template.no_address.is_some() {
             return template.no_address.clone();
         }
-        let Some(home) = pinned_to(world, task) else {
-            return template.no_node.clone();
+        let home = match volumes::spot(world, task) {
+            Spot::On(node) => node,
+            Spot::Anywhere => return template.no_node.clone(),
+            Spot::Avoiding(stale) => {
+                let fit = |node: &Node| wants.fit(node, usage.of(node.id()));
+                let tally = volumes::best_without(world, &stale, fit, |_| 0).err()?;
+                return Some(Arc::new(tally.verdict(wants, now, false)));
+            }
+            Spot::Nowhere { reason, remedy } => {
+                return Some(Arc::new(volumes::verdict(reason, remedy, now)));
+            }
+        };
+        let wants = &Wants {
+            any_availability: volumes::may_linger(world, task),
+            ..wants.clone()
         };
         let mut tally = Tally::default();
         if let Some(home) = world.node(&home) {
@@ -84,7 +97,7 @@ impl<'a> Counts<'a> {
 }
 
 /// Counts what the swarm's tasks use, and collects the services' affinity rules.
-fn in_use(world: &World, now: Nanos) -> (Usage, Affinities) {
+pub(super) fn in_use(world: &World, now: Nanos) -> (Usage, Affinities) {
     let mut usage = Usage::default();
     for task in world.tasks() {
         usage.sync(&task.id().into(), Some(&**task), now);

@@ -16,7 +16,7 @@ use crate::state::{Nanos, SlotKey, World};
 pub(super) fn note(counts: &Counts<'_>, task: &Task) -> Option<String> {
     let (world, service, now) = (counts.world, counts.service, counts.now);
     let node = world.node(&task.node_id)?;
-    if node.state() == NodeState::Down && stays(service, task, node, now) {
+    if node.state() == NodeState::Down && stays(world, service, task, node, now) {
         return Some(waits_for_node(service, task, node, now));
     }
     let because = leaves(world, service, task)?;
@@ -46,7 +46,7 @@ pub(super) fn note(counts: &Counts<'_>, task: &Task) -> Option<String> {
             },
             skep_proto::names::Words::word(next.state())
         ),
-        None => match budget(service).filter(|_| !goes_ahead(service, task.slot)) {
+        None => match budget(service).filter(|_| !goes_ahead(world, service, task)) {
             Some(most) => format!(
                 "it waits its turn: {} missing, and no more than {most} may be (--max-unavailable)",
                 counts.missing.get_or_init(|| missing(world, service))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::depart::Leave;
 use super::draft::Draft;
-use super::home::settles;
+use super::home::settled;
 use super::orchestrate::takes_part;
 use super::rebalance::config;
 use super::schedule::filter::Wants;
@@ -27,7 +27,7 @@ struct Summary {
     /// Distinct task template versions among the slot's task records.
     templates: Vec<u64>,
     leave: Leave,
-    /// Node on which the slot's task has started, if the slot has its own volume.
+    /// Home of the slot, if it has its own volume; see [`settled`].
     settled: Option<String>,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct Fleet {
     pub moving: BTreeSet<SlotKey>,
     /// Subset of `moving` whose task stops before its successor starts.
     pub stopping: BTreeSet<SlotKey>,
-    /// Node on which the task of each slot with its own volume has started.
+    /// Home of each slot with its own volume.
     pub settled: BTreeMap<u64, String>,
     /// Number of slots that have a task record of each task template version.
     pub templates: BTreeMap<u64, usize>,
@@ -235,7 +235,7 @@ fn summary(
         templates,
         leave: Leave::of(&draft.world, service, records),
         settled: has_homes(service)
-            .then(|| records.iter().find_map(|t| settles(&draft.world, t)))
+            .then(|| settled(&draft.world, records))
             .flatten(),
     }
 }
@@ -279,7 +279,7 @@ fn turn(
         || draft
             .world
             .node(&key.node_id)
-            .is_some_and(|n| takes_part(service, n));
+            .is_some_and(|n| takes_part(&draft.world, service, n));
     let Some(task) = live.first() else {
         let last = records.iter().rfind(|t| counts(service, t));
         let behind = last.is_some_and(|t| t.template_version != service.template_version);

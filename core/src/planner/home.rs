@@ -1,16 +1,20 @@
-//! Slot homes: a slot with its own volume returns to the node that has
-//! the volume. The first node on which a task of the slot starts becomes
-//! its home. The service object stores the homes, one per existing slot.
+//! Slot homes: the node that has a slot's own volume, stored in the service for each existing slot.
+//!
+//! Homes mirror the records of the volumes. They bind a slot only where there is no record: below the
+//! level that has volumes, and for names that contain the node's. The first node on which a task of the
+//! slot starts then becomes its home.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{NodeState, Service, SlotHome, Task, TaskState};
+use skep_proto::v1::{NodeState, Service, SlotHome, SwarmVolume, Task, TaskState};
 
 use super::Planner;
 use super::draft::Draft;
 use crate::state::World;
 use crate::state::service::has_homes;
+use crate::state::volume::holder;
 
 /// Returns the home node of a slot, which has its volume.
 pub(super) fn of(service: &Service, slot: u64) -> Option<&str> {
@@ -21,25 +25,37 @@ pub(super) fn of(service: &Service, slot: u64) -> Option<&str> {
     service.homes.get(at).map(|h| h.node_id.as_str())
 }
 
-/// Returns the only node that a task may run on, because its service is global or its slot's volume
-/// is there. `None` when it may run on any node.
+/// Returns the record of the volume that is named by the task's slot.
+fn own_volume<'a>(world: &'a World, task: &'a Task) -> Option<&'a Arc<SwarmVolume>> {
+    world.volumes_of_task(task).find(|volume| volume.slot != 0)
+}
+
+/// Returns the only node that a task may run on, because its service is global or its slot is bound
+/// to its home. `None` when neither restricts it.
 pub(super) fn pinned_to(world: &World, task: &Task) -> Option<String> {
     if task.slot == 0 {
         return Some(task.node_id.clone());
     }
     let service = world.service(&task.service_id)?;
-    let home = of(service, task.slot)?;
+    let home = of(service, task.slot).filter(|_| own_volume(world, task).is_none())?;
     world.node(home).map(|node| node.id().to_owned())
 }
 
-/// Returns the node on which a task has started to use its volume, which becomes the slot's home
-/// node.
-pub(super) fn settles(world: &World, task: &Task) -> Option<String> {
-    let started = matches!(task.state(), TaskState::Starting | TaskState::Running);
-    let there = world
-        .node(&task.node_id)
-        .is_some_and(|n| n.state() != NodeState::Down);
-    (started && there && task.is_live()).then(|| task.node_id.clone())
+/// Returns the home of the slot with these task records: empty if it has none, `None` if they do not
+/// tell.
+pub(super) fn settled(world: &World, records: &[Arc<Task>]) -> Option<String> {
+    let mut kept = records.iter().filter(|t| t.desired() != TaskState::Remove);
+    if let Some(volume) = kept.next_back().and_then(|task| own_volume(world, task)) {
+        let node = holder(volume).filter(|id| world.node(id).is_some());
+        return Some(node.unwrap_or_default().to_owned());
+    }
+    let has_started = |task: &&Arc<Task>| {
+        let started = matches!(task.state(), TaskState::Starting | TaskState::Running);
+        let node = world.node(&task.node_id);
+        started && task.is_live() && node.is_some_and(|n| n.state() != NodeState::Down)
+    };
+    let task = records.iter().find(has_started)?;
+    Some(task.node_id.clone())
 }
 
 impl Planner {
@@ -48,8 +64,7 @@ impl Planner {
         if draft.world.node(node_id).is_some() {
             return;
         }
-        let lives_there =
-            |s: &&std::sync::Arc<Service>| s.homes.iter().any(|h| h.node_id == node_id);
+        let lives_there = |s: &&Arc<Service>| s.homes.iter().any(|h| h.node_id == node_id);
         let homeless = draft.world.services().filter(lives_there);
         self.dirty
             .services
@@ -73,7 +88,11 @@ impl Planner {
                 }
             }
             for (slot, node) in &fleet.settled {
-                homes.entry(*slot).or_insert_with(|| node.clone());
+                if node.is_empty() {
+                    homes.remove(slot);
+                } else if draft.world.knows_volumes() || !homes.contains_key(slot) {
+                    homes.insert(*slot, node.clone());
+                }
             }
         }
         let homes: Vec<SlotHome> = homes

@@ -5,7 +5,7 @@
 //! - [`Planner::decide`] turns the marks into changes: which tasks should exist (`orchestrate`),
 //!   what follows when one ends or its node is lost (`restart`, `adopt`, `disconnect`), how tasks
 //!   leave their nodes gracefully (`depart`, `rebalance`, `home`), which slots stay empty while
-//!   their volumes are copied (`hold`), which nodes are gone for good (`absent`), which jobs run
+//!   their volumes are copied (`hold`), where data is and when it moves (`volumes`), which nodes are gone for good (`absent`), which jobs run
 //!   (`jobs`), which services start before others (`order`), how a new template is rolled out
 //!   (`update`), on which node tasks run (`schedule`), which addresses they get (`addresses`), when
 //!   volumes are backed up (`volume_backups`), which records are kept (`reap`). Each module works on
@@ -51,8 +51,9 @@ mod slot;
 mod survey;
 mod update;
 pub mod volume_backups;
+pub(crate) mod volumes;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Task};
@@ -108,6 +109,10 @@ pub struct Planner {
     uneven: BTreeSet<String>,
     /// Subset of `uneven` whose moves found no node with room; retried when resources are freed.
     crowded: BTreeSet<String>,
+    /// Volumes that have to leave their nodes and are not moving yet.
+    misplaced: BTreeSet<String>,
+    /// Node to which a volume confines a global service, by service id and volume.
+    confined: BTreeMap<(String, String), String>,
 }
 
 /// Result of [`Planner::decide`]: what to commit, when to decide again, and why.
@@ -139,6 +144,8 @@ impl Planner {
             order: Order::default(),
             uneven: BTreeSet::new(),
             crowded: BTreeSet::new(),
+            misplaced: BTreeSet::new(),
+            confined: BTreeMap::new(),
         }
     }
 
@@ -201,6 +208,9 @@ impl Planner {
         } else {
             while let Some(id) = self.dirty.tasks.pop_first() {
                 self.sync(draft, &id);
+            }
+            if self.next_volume(draft) {
+                return true;
             }
             while let Some(id) = self.dirty.gates.pop_first() {
                 self.order.woken(&id);

@@ -18,16 +18,18 @@ use super::restart::policy;
 use super::schedule::filter;
 use super::schedule::generic::{self, TakenOf};
 use super::slot::{NewTask, given_up_at};
-use super::{Because, Planner, rebalance, update};
-use crate::state::SlotKey;
+use super::{Because, Planner, rebalance, update, volumes};
 use crate::state::file::unreferenced;
 use crate::state::service::addresses::are_chosen;
+use crate::state::service::has_homes;
+use crate::state::{SlotKey, World};
 
 /// Whether a node should run a task of a global service.
-pub(super) fn takes_part(service: &Service, node: &Node) -> bool {
+pub(super) fn takes_part(world: &World, service: &Service, node: &Node) -> bool {
     node.state() == NodeState::Ready
         && node.availability() == Availability::Active
         && filter::suits(service, node)
+        && !volumes::excludes(world, service, node)
 }
 
 pub(super) fn slot_key(service_id: &str, slot: u64) -> SlotKey {
@@ -60,6 +62,7 @@ impl Planner {
         self.usage.watch_services = !self.affinities.is_empty();
         self.queue.service(&draft.world, service_id);
         self.reorder(draft, service_id);
+        self.mark_volumes_of_service(draft, service_id);
         // After the change, waiting tasks may be pinned to another node, or to none.
         let waiting = draft.world.tasks_of_service(service_id);
         let waiting = waiting.filter(|t| t.state() < TaskState::Assigned);
@@ -101,6 +104,7 @@ impl Planner {
         }
         self.nodes_changed(draft);
         self.forget_home(draft, node_id);
+        self.mark_volumes_of_node(draft, node_id);
         if let Some(node) = draft.world.node(node_id)
             && node.state() == NodeState::Ready
             && node.availability() == Availability::Active
@@ -163,6 +167,11 @@ impl Planner {
         }
         if (service.is_job() || service.is_stopped()) && self.dirty.slots.is_empty() {
             // A job has no rolling update; that of a stopped service waits until it is started.
+            if draft.world.knows_volumes()
+                && let Some(service) = draft.service(service_id)
+            {
+                self.note_homes(draft, &service);
+            }
         } else if self.dirty.slots.is_empty() {
             self.update(draft, &service);
             self.look_after_nodes(draft, service_id);
@@ -245,8 +254,10 @@ impl Planner {
             let key = |slot| slot_key(service.id(), slot);
             let keys: Vec<SlotKey> = fleet.taken().map(key).collect();
             let are_chosen = service.spec.as_ref().is_some_and(are_chosen);
-            let victims = match are_chosen {
-                // The chosen addresses belong to the lowest slots, so these are kept.
+            let has_own_data = has_homes(service) && draft.world.knows_volumes();
+            let victims = match are_chosen || has_own_data {
+                // The chosen addresses belong to the lowest slots, so these are kept. So are their
+                // volumes, because these are the slots that come back after a stop.
                 true => keys.into_iter().skip(keep).collect(),
                 false => victims(draft, &policy(service), keys, keep),
             };

@@ -16,7 +16,7 @@ use super::draft::Draft;
 use super::orchestrate::takes_part;
 use super::schedule::filter::Wants;
 use super::slot::{NewTask, counts, ended_by_itself, is_outdated};
-use super::{Because, Planner, Reason, backoff, update};
+use super::{Because, Planner, Reason, backoff, update, volumes};
 use crate::state::{Nanos, SlotKey};
 
 /// Minimum time that a successor waits for a task that
@@ -176,7 +176,7 @@ impl Planner {
             }
             let node = draft.world.node(&task.node_id).cloned();
             if let Some(node) = &node
-                && stays(&service, &task, node, draft.now)
+                && stays(&draft.world, &service, &task, node, draft.now)
             {
                 if let Some(Replaced::At(at)) = replaced(&service, node) {
                     self.dirty.wake(at, Wake::Slot(key.clone()));
@@ -350,8 +350,11 @@ impl Planner {
                 Some(latest) => latest.max(task.start_at_ns),
                 None => task.start_at_ns,
             };
+            let at = at.max(volumes::fenced_until(&draft.world, &service, task));
             if at > draft.now {
-                self.dirty.wake(at, Wake::Slot(key.clone()));
+                if at < Nanos::MAX {
+                    self.dirty.wake(at, Wake::Slot(key.clone()));
+                }
                 continue;
             }
             let applied = draft.patch(TaskPatch {
@@ -372,6 +375,6 @@ impl Planner {
         draft
             .world
             .node(&key.node_id)
-            .is_some_and(|node| takes_part(service, node))
+            .is_some_and(|node| takes_part(&draft.world, service, node))
     }
 }

@@ -13,7 +13,7 @@ use super::depart::{leaves, starts_first, stays};
 use super::dirty::Wake;
 use super::draft::Draft;
 use super::schedule::filter::Wants;
-use super::{Because, Planner, Reason, hold};
+use super::{Because, Planner, Reason, hold, volumes};
 use crate::state::{Applied, Nanos, SlotKey, World};
 
 /// Time after which the tasks of a node that stays down count as lost.
@@ -104,6 +104,9 @@ impl Planner {
     fn look_at_slot(&mut self, draft: &mut Draft, key: &SlotKey) {
         self.dirty.let_sleep(&Wake::Slot(key.clone()));
         let service = draft.service(&key.service_id);
+        if let Some(service) = &service {
+            self.follow_volumes(draft, service, key);
+        }
         let before = draft.records(key);
         if let (Some(service), [task]) = (&service, before.as_slice())
             && self.is_in_order(draft, service, task)
@@ -215,7 +218,7 @@ impl Planner {
         new: NewTask,
         job_iteration: u64,
     ) -> Applied {
-        let task = Task {
+        let mut task = Task {
             meta: Some(Meta {
                 id: draft.task_id(),
                 ..Meta::default()
@@ -238,6 +241,7 @@ impl Planner {
             }),
             ..Task::default()
         };
+        volumes::prepare(&draft.world, service, &mut task, draft.now);
         draft.reasons.push(Reason::Created {
             task: task.short_name(),
             because: new.because,
@@ -258,9 +262,9 @@ impl Planner {
             let message = match node {
                 None => "Task belonged to a node that has been deleted",
                 Some(node)
-                    if draft
-                        .service(&key.service_id)
-                        .is_some_and(|s| task.is_live() && stays(&s, &task, node, draft.now)) =>
+                    if draft.service(&key.service_id).is_some_and(|s| {
+                        task.is_live() && stays(&draft.world, &s, &task, node, draft.now)
+                    }) =>
                 {
                     continue;
                 }

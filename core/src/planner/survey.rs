@@ -14,7 +14,7 @@ use super::explain::{Note, cause, count, folded, node_note, span, summed, update
 use super::explain_backups;
 use super::explain_crashes;
 use super::schedule::name_of;
-use super::volume_backups;
+use super::{volume_backups, volumes};
 use crate::state::{Nanos, World};
 
 /// Maximum problems listed; the others are counted.
@@ -27,6 +27,8 @@ const CAUSES_MAX: usize = 5;
 pub(super) fn of_swarm(world: &World, now: Nanos) -> Explanation {
     let backups = explain_backups::problem(world, now).into_iter();
     let backups = backups.chain(volume_backups::problems(world, now));
+    let volumes = world.volumes();
+    let volumes = volumes.filter_map(|volume| volumes::problem(world, volume, now));
     let nodes = world.nodes().filter_map(|n| Some((n, of_node(n, now)?)));
     let nodes = (0..).zip(nodes).map(|(before, (node, mut problem))| {
         // Notes take a look at the whole swarm, so only problems that are listed get some.
@@ -43,7 +45,13 @@ pub(super) fn of_swarm(world: &World, now: Nanos) -> Explanation {
         counted(count(world.nodes()), "node")
     );
     Explanation {
-        problems: bounded(backups.chain(nodes).chain(services).collect()),
+        problems: bounded(
+            backups
+                .chain(nodes)
+                .chain(volumes)
+                .chain(services)
+                .collect(),
+        ),
         notes: vec![looked_at],
         ..Explanation::default()
     }
@@ -69,8 +77,10 @@ pub(super) fn of_stack(world: &World, name: &str, now: Nanos) -> Option<Explanat
         return None;
     }
     let wrong = services.iter().filter_map(|s| of_service(world, s, now));
-    let problems: Vec<Problem> = wrong.collect();
+    let mut problems: Vec<Problem> = wrong.collect();
     let (well, all) = (services.len() - problems.len(), services.len());
+    let its = world.volumes().filter(|volume| volume.stack == name);
+    problems.extend(its.filter_map(|volume| volumes::problem(world, volume, now)));
     Some(Explanation {
         headline: format!("{name}: {well} of {all} services are as they should be"),
         problems: bounded(problems),
@@ -93,6 +103,7 @@ pub(super) fn node(world: &World, node: &Arc<Node>, now: Nanos) -> Explanation {
         notes.push(problem.what);
         notes.extend(absent::notes(world, node, now));
     }
+    notes.extend(volumes::notes_of_node(world, node, now));
     let availability = node
         .spec
         .as_ref()

@@ -6,14 +6,15 @@ use skep_proto::Result;
 use skep_proto::names::EPHEMERAL_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    BackupStatus, FilterTerm, Mount, MountType, Node, Service, TaskSpec, Template, Volume,
-    VolumeUse,
+    BackupStatus, FilterTerm, Mount, MountType, Node, Service, SwarmVolume, TaskSpec, Template,
+    Volume, VolumeOwner, VolumeUse,
 };
 
 use super::filter::Terms;
 use crate::planner::volume_backups;
 use crate::state::World;
 use crate::state::service::{has_homes, is_per_slot, name_on};
+use crate::state::volume::owner;
 
 /// Label that Docker Engine 23 and later set on volumes without a name of their own.
 const ANONYMOUS: &str = "com.docker.volume.anonymous";
@@ -55,11 +56,73 @@ impl VolumeFilter {
             && !terms.any_label("label!", Some(&volume.labels))
             && terms.any("service", |wanted| {
                 let mut uses = volume.uses.iter();
+                let mut owner = volume.record.iter();
                 uses.any(|used| used.service_name == wanted || used.service_id == wanted)
+                    || owner.any(|record| record.service_name == wanted)
             })
-            && is("dangling", volume.uses.is_empty())
+            && is("dangling", volume.uses.is_empty() && !is_kept(volume))
             && is("anonymous", is_anonymous(volume))
     }
+}
+
+/// Whether the volume belongs to a service, or has data that the swarm keeps for one.
+fn is_kept(volume: &Volume) -> bool {
+    let has_copy = volume
+        .record
+        .as_ref()
+        .is_some_and(|record| record.current().is_some());
+    has_copy || !matches!(volume.owner(), VolumeOwner::None | VolumeOwner::Removed)
+}
+
+/// Returns the state of the service that a volume belongs to.
+fn owner_state(world: &World, volume: &SwarmVolume) -> VolumeOwner {
+    if world
+        .tasks_mounting(&volume.name)
+        .any(|task| task.is_live())
+    {
+        return VolumeOwner::Active;
+    }
+    match owner(world, volume) {
+        Some(service) if service.is_stopped() => VolumeOwner::Stopped,
+        Some(_) => VolumeOwner::Idle,
+        None if volume.service_name.is_empty() => VolumeOwner::None,
+        None => VolumeOwner::Removed,
+    }
+}
+
+fn add_record(world: &World, volume: &mut Volume) {
+    if let Some(record) = world.volume(&volume.name) {
+        volume.set_owner(owner_state(world, record));
+        volume.record = Some(SwarmVolume::clone(record));
+    }
+}
+
+/// Returns what the swarm knows of the copies on a node that cannot be asked, or that was removed.
+pub fn recorded(world: &World, node_id: &str) -> Vec<Volume> {
+    let each = world.volumes_on_node(node_id).map(|record| {
+        let mut volume = Volume {
+            name: record.name.clone(),
+            driver: if record.driver.is_empty() {
+                "local".to_owned()
+            } else {
+                record.driver.clone()
+            },
+            scope: "local".to_owned(),
+            ..Volume::default()
+        };
+        add_record(world, &mut volume);
+        volume
+    });
+    each.collect()
+}
+
+/// Returns the ids and names of removed nodes on which copies are recorded.
+pub fn removed_holders(world: &World) -> BTreeMap<String, String> {
+    let copies = world.volumes().flat_map(|volume| &volume.copies);
+    let stranded = copies.filter(|copy| world.node(&copy.node_id).is_none());
+    stranded
+        .map(|copy| (copy.node_id.clone(), copy.hostname.clone()))
+        .collect()
 }
 
 fn is_anonymous(volume: &Volume) -> bool {
@@ -123,7 +186,7 @@ fn use_of(service: &Service, slot: u64, node: &Node, mount: &Mount) -> Option<(S
     Some((name_on(service, slot, node, &mount.source)?, used))
 }
 
-/// Adds the services and slots, and the scheduled backups, to the volumes that a node reports.
+/// Adds the services and slots, the records and the scheduled backups to the volumes that a node reports.
 pub fn annotate(world: &World, node: &Node, volumes: &mut [Volume]) {
     let mut expected: BTreeMap<String, Vec<VolumeUse>> = BTreeMap::new();
     for (name, used) in own(world, node).into_iter().chain(of_tasks(world, node)) {
@@ -132,6 +195,7 @@ pub fn annotate(world: &World, node: &Node, volumes: &mut [Volume]) {
     let here = volume_backups::on(world, Some(node.id()));
     let backups: BTreeMap<String, &BackupStatus> = here.map(|of| (of.volume, of.status)).collect();
     for volume in volumes {
+        add_record(world, volume);
         volume.backup = backups.get(&volume.name).map(|status| (*status).clone());
         for used in &mut volume.uses {
             if let Some(task) = world.task(&used.task_id) {

@@ -39,7 +39,7 @@ pub(super) fn known<E: Words + TryFrom<i32>>(field: &str, value: i32) -> Result<
 }
 
 /// Checks a string: no NUL, and of bounded length.
-pub(super) fn text(field: &str, value: &str) -> Result<()> {
+pub(crate) fn text(field: &str, value: &str) -> Result<()> {
     if value.contains('\0') {
         return Err(Error::invalid(field, "contains a NUL character"));
     }

@@ -4,8 +4,10 @@
 use std::net::IpAddr;
 
 use prost::Message;
-use skep_proto::v1::{Encryption, EngineDescription, GenericResource, NodeDescription, Resources};
-use skep_proto::{Error, Result};
+use skep_proto::v1::{
+    Encryption, EngineDescription, GenericResource, NodeDescription, ReportedVolumes, Resources,
+};
+use skep_proto::{Error, Result, volumes};
 
 use super::World;
 use super::network::attached;
@@ -82,10 +84,27 @@ pub fn accepted(world: &World, number: u32, said: &NodeDescription) -> Result<No
         )?;
     }
     let mut accepted = said.clone();
+    if !world.knows_volumes() {
+        accepted.volumes = None;
+    }
+    if let Some(volumes) = &mut accepted.volumes {
+        check_volumes(&at("volumes"), volumes)?;
+        volumes.volumes.sort_by(|a, b| a.name.cmp(&b.name));
+        volumes.volumes.dedup_by(|a, b| a.name == b.name);
+    }
     if let Some(attached) = &mut accepted.attached {
         *attached = attached::admitted(world, number, attached);
     }
     Ok(accepted)
+}
+
+fn check_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
+    most(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
+    for volume in &reported.volumes {
+        name(at, &volume.name, volumes::NAME_BYTES_MAX)?;
+        name(at, &volume.id, NAME_LEN_MAX)?;
+    }
+    Ok(())
 }
 
 fn check_engine(at: &str, engine: &EngineDescription) -> Result<()> {

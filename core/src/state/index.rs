@@ -58,6 +58,8 @@ pub(super) struct Index {
     pub tasks_by_slot: OrdMap<SlotKey, Records>,
     /// All task records that mount each volume.
     pub tasks_by_volume: OrdMap<Id, OrdSet<Id>>,
+    /// Those of them that have a node and have not ended.
+    pub holders_by_volume: OrdMap<Id, OrdSet<Id>>,
     /// Nodes that report a volume of each name.
     pub nodes_by_volume: OrdMap<Id, OrdSet<Id>>,
     /// Volumes with a recorded copy on each node, which may have been removed.
@@ -332,19 +334,13 @@ impl Index {
             let service = task.service_id.as_str().into();
             self.addresses_of(&task.id().into(), &service, old, new);
         }
-        let old = before.map_or(&[][..], |t| t.volumes.as_slice());
-        let new = after.map_or(&[][..], |t| t.volumes.as_slice());
-        if let Some(task) = after.or(before)
-            && old != new
-        {
-            let id = task.id().into();
-            for name in old {
-                remove(&mut self.tasks_by_volume, &name.as_str().into(), &id);
-            }
-            for name in new {
-                insert(&mut self.tasks_by_volume, name.as_str().into(), &id);
-            }
-        }
+        let holds = |task: &&Arc<Task>| task.is_placed() && !task.is_terminal();
+        mounts(&mut self.tasks_by_volume, before, after);
+        mounts(
+            &mut self.holders_by_volume,
+            before.filter(holds),
+            after.filter(holds),
+        );
         let same_slot = matches!((before, after), (Some(b), Some(a))
             if b.service_id == a.service_id && b.slot == a.slot
                 && (b.slot != 0 || b.node_id == a.node_id));
@@ -382,6 +378,26 @@ impl Index {
         {
             self.tasks_by_slot.remove(key);
         }
+    }
+}
+
+/// Indexes a task by its volumes.
+fn mounts(
+    index: &mut OrdMap<Id, OrdSet<Id>>,
+    before: Option<&Arc<Task>>,
+    after: Option<&Arc<Task>>,
+) {
+    let old = before.map_or(&[][..], |task| task.volumes.as_slice());
+    let new = after.map_or(&[][..], |task| task.volumes.as_slice());
+    let Some(task) = after.or(before).filter(|_| old != new) else {
+        return;
+    };
+    let id = task.id().into();
+    for name in old {
+        remove(index, &name.as_str().into(), &id);
+    }
+    for name in new {
+        insert(index, name.as_str().into(), &id);
     }
 }
 

@@ -11,7 +11,7 @@ mod apply;
 pub mod backup;
 mod by_id;
 pub(crate) mod change;
-mod check;
+pub(crate) mod check;
 pub mod cluster;
 pub(crate) mod departure;
 pub mod description;
@@ -27,6 +27,7 @@ pub mod service;
 mod shift;
 mod table;
 pub(crate) mod volume;
+pub(crate) mod volume_move;
 mod world;
 
 pub use apply::{Applied, Changed};

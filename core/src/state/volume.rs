@@ -3,11 +3,119 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use skep_proto::objects::Identified;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::volume_move::Stage;
-use skep_proto::v1::{Node, SwarmVolume, Task};
+use skep_proto::v1::{
+    ContainerStatus, Meta, Node, NodeState, Service, SwarmVolume, Task, TaskState, VolumeCopy,
+    VolumeKind,
+};
 
+use super::service::{current_volumes, is_tracked};
 use super::{Id, World};
+use crate::resolve::node_name;
+
+/// Level of the state from which it has volumes.
+const LEVEL: u32 = 3;
+
+/// Returns the record of a volume of which nothing is known yet.
+pub(crate) fn new_volume(name: &str) -> SwarmVolume {
+    SwarmVolume {
+        meta: Some(Meta {
+            id: name.to_owned(),
+            ..Meta::default()
+        }),
+        name: name.to_owned(),
+        ..SwarmVolume::default()
+    }
+}
+
+/// Sets the state of the node's copy, which is added if it has none.
+pub(crate) fn set_copy(volume: &mut SwarmVolume, node: &Node, state: State) {
+    let known = volume.copy_on(node.id()).filter(|copy| !copy.missing);
+    let reported = node.volume(&volume.name).map(|reported| &reported.id);
+    let id = reported.or(known.map(|copy| &copy.id));
+    let copy = VolumeCopy {
+        node_id: node.id().to_owned(),
+        hostname: node_name(node).to_owned(),
+        state: state.into(),
+        id: id.cloned().unwrap_or_default(),
+        missing: false,
+    };
+    volume.copies.retain(|other| other.node_id != copy.node_id);
+    let at = volume.copies.partition_point(|c| c.node_id < copy.node_id);
+    volume.copies.insert(at, copy);
+}
+
+/// Changes the state of all copies that are in the state `from`.
+pub(crate) fn change_copies(volume: &mut SwarmVolume, from: State, to: State) {
+    for copy in volume.copies.iter_mut().filter(|c| c.state() == from) {
+        copy.set_state(to);
+        copy.missing = false;
+    }
+}
+
+/// Makes the node's copy the current one. The one that was current gets the state `old`.
+pub(crate) fn make_current(volume: &mut SwarmVolume, node: &Node, old: State) {
+    change_copies(volume, State::Current, old);
+    set_copy(volume, node, State::Current);
+}
+
+/// Whether all tasks that mount the volume run on one node.
+pub(crate) fn is_single(volume: &SwarmVolume) -> bool {
+    volume.kind() == VolumeKind::Single
+}
+
+/// Returns the id of the node with the current copy, which may have been removed.
+pub(crate) fn holder(volume: &SwarmVolume) -> Option<&str> {
+    volume.current().map(|copy| copy.node_id.as_str())
+}
+
+/// Returns why the current copy cannot be used; `None` if it can, or there is none.
+pub(crate) fn loss(world: &World, volume: &SwarmVolume) -> Option<String> {
+    let copy = volume.current()?;
+    let host = &copy.hostname;
+    match world.node(&copy.node_id) {
+        None => Some(format!(
+            "its data is on {host}, which was removed from the swarm"
+        )),
+        Some(node) if node.state() == NodeState::Down => {
+            Some(format!("its data is on {host}, which is down"))
+        }
+        Some(_) if copy.missing => Some(format!(
+            "its data was on {host}, where the engine no longer has it"
+        )),
+        Some(_) => None,
+    }
+}
+
+/// Returns the service that owns the volume, if it exists and still mounts it.
+pub(crate) fn owner<'a>(world: &'a World, volume: &SwarmVolume) -> Option<&'a Arc<Service>> {
+    let service = world.service_named(&volume.service_name)?;
+    let mut mounted = current_volumes(service, volume.slot.max(1));
+    mounted
+        .any(|(name, _)| name == volume.name)
+        .then_some(service)
+}
+
+/// Whether the container has started. One that was removed while it ran has no exit code.
+pub(crate) fn container_started(container: &ContainerStatus) -> bool {
+    container.pid > 0 || container.exit_code.is_some()
+}
+
+/// Whether a container of the task is known to have started, and so may have written to its volumes.
+pub(crate) fn has_started(task: &Task) -> bool {
+    let Some(status) = &task.status else {
+        return false;
+    };
+    let companions = status.companions.iter().flat_map(|c| &c.container);
+    matches!(task.state(), TaskState::Running | TaskState::Complete)
+        || status
+            .container
+            .iter()
+            .chain(companions)
+            .any(container_started)
+}
 
 /// Whether the volume has an unfinished move or a discarded copy.
 pub(super) fn has_work(volume: &SwarmVolume) -> bool {
@@ -39,6 +147,30 @@ fn listed<'a, T>(
 }
 
 impl World {
+    /// Whether the state's level includes volumes. Below it, only homes bind slots to nodes.
+    pub fn knows_volumes(&self) -> bool {
+        self.level() >= LEVEL
+    }
+
+    /// Returns the level to which the state has to rise because a service mounts a named volume.
+    pub fn level_for_volumes(&self) -> Option<u32> {
+        if self.knows_volumes() {
+            return None;
+        }
+        let specs = self.services().filter_map(|service| service.spec.as_ref());
+        let containers = specs.flat_map(|spec| spec.containers());
+        let mut mounts = containers.flat_map(|container| &container.mounts);
+        mounts.any(is_tracked).then_some(LEVEL)
+    }
+
+    /// Iterates over the volumes of a task that have a record.
+    pub fn volumes_of_task<'a>(
+        &'a self,
+        task: &'a Task,
+    ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
+        task.volumes.iter().filter_map(|name| self.volume(name))
+    }
+
     /// Returns the volume with this name.
     pub fn volume(&self, name: &str) -> Option<&Arc<SwarmVolume>> {
         self.volumes.get(&Id::from(name))
@@ -77,6 +209,14 @@ impl World {
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
         listed(&self.index.tasks_by_volume, volume, &self.tasks)
+    }
+
+    /// Iterates over the tasks that mount a volume, have a node and have not ended.
+    pub fn tasks_holding<'a>(
+        &'a self,
+        volume: &str,
+    ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
+        listed(&self.index.holders_by_volume, volume, &self.tasks)
     }
 
     /// Iterates over the nodes that report a volume of this name.

@@ -1,13 +1,15 @@
 //! Keeps a slot without a task while its volumes are copied, and gives it a new home afterwards.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{HoldSlot, Service, SlotHold, TaskPatch, TaskState};
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::{HoldSlot, Service, SlotHold, SwarmVolume, TaskPatch, TaskState};
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, Execution, patch_task, put};
+use super::{Context, Execution, home, patch_task, put};
 use crate::planner::{at_home, unfit_for};
 use crate::resolve;
 use crate::state::service::has_homes;
+use crate::state::volume::make_current;
 use crate::state::{Nanos, SlotKey};
 
 /// Maximum duration of a hold without renewal: how long a slot stays empty if its holder dies.
@@ -58,6 +60,12 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
     } else if let Some(hold) = &active {
         if !verb.home.is_empty() {
             service = slot.settled(context, &service, &verb.home)?;
+            let node = resolve::node(context.world, &verb.home)?;
+            for found in home::own_volumes(context.world, found, verb.slot) {
+                let mut volume = SwarmVolume::clone(found);
+                make_current(&mut volume, node, State::Outdated);
+                patches.push(put(volume));
+            }
             // Their containers would keep the old copy of the volumes in use.
             let records = context.world.tasks_in_slot(&slot.key);
             patches.extend(records.map(|task| {

@@ -2,21 +2,49 @@
 //! request, because their volumes are lost or no longer wanted.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{NodeState, Service};
+use skep_proto::v1::{NodeState, Service, SwarmVolume};
 use skep_proto::{Error, Result};
 
-use super::Context;
+use super::{Context, volume};
 use crate::resolve;
-use crate::state::SlotKey;
+use crate::state::service::{current_volumes, is_per_slot};
+use crate::state::{SlotKey, World};
 
-/// Unbinds `slots` of the service from their home nodes.
-pub(super) fn reset(context: &Context<'_>, service: &mut Service, slots: &[u64]) -> Result<()> {
+/// Returns the slot's own volumes that have a current copy.
+pub(super) fn own_volumes<'a>(
+    world: &'a World,
+    service: &Service,
+    slot: u64,
+) -> Vec<&'a Arc<SwarmVolume>> {
+    let own = current_volumes(service, slot).filter(|(_, mount)| is_per_slot(mount));
+    let volumes = own.filter_map(|(name, _)| world.volume(&name));
+    volumes
+        .filter(|volume| volume.current().is_some())
+        .collect()
+}
+
+/// Unbinds `slots` of the service from their home nodes. Returns their volumes, abandoned.
+pub(super) fn reset(
+    context: &Context<'_>,
+    service: &mut Service,
+    slots: &[u64],
+) -> Result<Vec<SwarmVolume>> {
     let object = format!("service {}", service.name());
     let mut unbound = BTreeSet::new();
+    let mut abandoned = Vec::new();
     for (i, slot) in slots.iter().enumerate() {
         let at = format!("reset_homes[{i}]");
+        let own = own_volumes(context.world, service, *slot);
+        if !own.is_empty() && unbound.insert(*slot) {
+            for found in own {
+                let volume = volume::abandoned(context, found);
+                abandoned.push(volume.map_err(|error| error.at(&at).on(&object))?);
+            }
+            continue;
+        }
         let home = service.homes.binary_search_by_key(slot, |h| h.slot);
         let home = home.ok().and_then(|at| service.homes.get(at));
         let Some(home) = home.filter(|_| !unbound.contains(slot)) else {
@@ -60,7 +88,7 @@ pub(super) fn reset(context: &Context<'_>, service: &mut Service, slots: &[u64])
         unbound.insert(*slot);
     }
     service.homes.retain(|h| !unbound.contains(&h.slot));
-    Ok(())
+    Ok(abandoned)
 }
 
 #[cfg(test)]

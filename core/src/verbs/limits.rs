@@ -12,7 +12,7 @@ use skep_proto::{Code, Error, Result};
 use super::room;
 use crate::state::World;
 use crate::state::service::{
-    HOST_PORTS_MAX, SLOT_BACKUPS_MAX, has_volume_per_slot, of_tasks, slot_backups,
+    HOST_PORTS_MAX, SLOT_BACKUPS_MAX, has_volume_per_slot, is_tracked, of_tasks, slot_backups,
 };
 
 /// Maximum size of one change in a request, in bytes, because an entry cannot be split within a
@@ -120,6 +120,16 @@ const LIMITS: &[Limit] = &[
         HOMES_MAX,
         "slots with volumes of their own",
         slots_with_volumes,
+    ),
+    // Each task lists its volumes, and each of these may have a record.
+    (
+        "task.container.mounts",
+        500_000,
+        "named volumes in all tasks",
+        |s| {
+            let mounts = in_all(s, |c| c.mounts.iter().filter(|m| is_tracked(m)).count());
+            mounts.saturating_mul(usize::try_from(s.replicas()).unwrap_or(usize::MAX))
+        },
     ),
     ("endpoint.ports", PORTS_MAX, "ports", |s| {
         let endpoint = s.endpoint.as_ref();

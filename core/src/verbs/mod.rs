@@ -15,6 +15,7 @@ mod hold;
 mod home;
 mod join_token;
 mod limits;
+mod mounts;
 mod move_manager;
 mod network;
 mod newer;
@@ -31,6 +32,8 @@ mod session;
 mod steer_update;
 mod template;
 mod update_service;
+mod volume;
+mod volume_report;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
@@ -167,7 +170,8 @@ fn run(context: &Context<'_>, verb: &Verb) -> Result<Execution> {
         Verb::RecordContext(verb) => contexts::record(context, verb),
         Verb::RevokeContext(verb) => contexts::revoke(context, verb),
         Verb::RecordBackup(verb) => backup::record(context, verb),
-        Verb::ChangeVolume(_) | Verb::ReportVolume(_) => Err(Error::internal("not yet")),
+        Verb::ChangeVolume(verb) => volume::change(context, verb),
+        Verb::ReportVolume(verb) => volume_report::report(context, verb),
         Verb::RaiseLevel(verb) => cluster::raise_level(context, verb),
         Verb::NodeSeen(verb) => session::node_seen(context, verb),
         Verb::NodeLost(verb) => session::node_lost(context, verb),

@@ -7,13 +7,15 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
+use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{
-    Change, Meta, NetworkAddress, Task, TaskPatch, TaskPlace, TaskReport, TaskState, TaskStatus,
-    Transaction,
+    Change, Meta, NetworkAddress, SwarmVolume, Task, TaskPatch, TaskPlace, TaskReport, TaskState,
+    TaskStatus, Transaction,
 };
 
 use super::session::cleaned;
 use super::{Context, patch_task, put};
+use crate::state::volume::make_current;
 use crate::state::{SlotKey, World};
 
 /// Returns the changes that adopt tasks among `reports` of `node_id` that the state lacks.
@@ -61,6 +63,17 @@ pub(super) fn adopted(context: &Context<'_>, node_id: &str, reports: &[TaskRepor
         apply(context, &mut after, std::slice::from_ref(&task));
         changes.extend(step);
         changes.push(task);
+        // The task has its data with it, wherever that was when the backup was made.
+        for found in after.clone().volumes_of_task(&before) {
+            let elsewhere = found.current().is_some_and(|copy| copy.node_id != node_id);
+            if let Some(node) = context.world.node(node_id).filter(|_| elsewhere) {
+                let mut volume = SwarmVolume::clone(found);
+                make_current(&mut volume, node, State::Outdated);
+                let change = put(volume);
+                apply(context, &mut after, std::slice::from_ref(&change));
+                changes.push(change);
+            }
+        }
     }
     changes
 }

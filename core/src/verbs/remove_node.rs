@@ -1,10 +1,12 @@
 //! Removes a node from the swarm for good.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{NodeSpec, NodeState, RemoveNode, Role};
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::{NodeSpec, NodeState, RemoveNode, Role, SwarmVolume};
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution};
+use crate::planner::volumes::{listed, only_copies};
 use crate::resolve;
 use crate::state::departure::removal;
 use crate::state::node::wanted_role;
@@ -35,5 +37,19 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Executi
             )));
     }
     let changes = removal(context.world, found, context.now, "");
-    Ok(context.acknowledge(id, changes, Vec::new()))
+    let stranded = only_copies(context.world, id).filter(|volume| !goes_back(volume));
+    let stranded: Vec<&str> = stranded.map(|volume| volume.name.as_str()).collect();
+    let warning = stranded.first().map(|first| {
+        format!(
+            "{name} has the only copy of {}: tasks that need the data wait until the host joins again, \
+             or until skep volume recover or skep volume abandon; see skep explain {first}",
+            listed(&stranded)
+        )
+    });
+    Ok(context.acknowledge(id, changes, warning.into_iter().collect()))
+}
+
+/// Whether the volume was moving to its node, and continues with the old copy without it.
+fn goes_back(volume: &SwarmVolume) -> bool {
+    volume.copy_in(State::Previous).is_some()
 }

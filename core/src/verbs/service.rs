@@ -5,7 +5,9 @@ use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{CreateService, Kind, Meta, RemoveService, Service, ServiceSpec};
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, Execution, constraints, put, references, remove as removal, template};
+use super::{
+    Context, Execution, constraints, mounts, put, references, remove as removal, template,
+};
 use crate::planner::volume_backups;
 use crate::resolve;
 use crate::state::{network, service};
@@ -22,6 +24,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
     warnings.extend(service::depend::check_order(context.world, &spec)?);
     warnings.extend(volume_backups::warning(context.world, &spec));
     warnings.extend(volume_backups::surplus(context.world, &spec));
+    warnings.extend(mounts::check(context.world, None, &spec)?);
     service::free_to_publish(context.world, "", &spec)
         .map_err(|e| e.on(format!("service {}", spec.name)))?;
     network::chosen::free(context.world, "", &spec)

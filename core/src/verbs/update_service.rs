@@ -11,7 +11,9 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::service::accept;
-use super::{Context, Execution, home, put, references, same_version, steer_update, template};
+use super::{
+    Context, Execution, home, mounts, put, references, same_version, steer_update, template,
+};
 use crate::planner::{follow_image, volume_backups};
 use crate::resolve;
 use crate::state::network::chosen;
@@ -55,6 +57,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateService) -> Result<Exec
     warnings.extend(check_order(context.world, &spec)?);
     warnings.extend(volume_backups::warning(context.world, &spec));
     warnings.extend(volume_backups::surplus(context.world, &spec));
+    warnings.extend(mounts::check(context.world, Some(found), &spec)?);
     free_to_publish(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
     chosen::free(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
     if spec.name != old.name {
@@ -82,8 +85,10 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateService) -> Result<Exec
         service.followed_image = None;
     }
     service.wording = wording(spec, &meant);
-    home::reset(context, &mut service, &verb.reset_homes)?;
-    Ok(answer(context, found, service, warnings))
+    let abandoned = home::reset(context, &mut service, &verb.reset_homes)?;
+    let mut changes = answer(context, found, service, Vec::new()).changes;
+    changes.extend(abandoned.into_iter().map(put));
+    Ok(context.answer(Kind::Service, found.id(), changes, warnings))
 }
 
 /// Sets the number of replicas, whatever else changed in between. Scaling neither ends nor
@@ -146,6 +151,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
         )
     });
     let warnings = warnings.chain(volume_backups::surplus(context.world, &spec));
+    let warnings = warnings.chain(mounts::check(context.world, Some(found), &spec)?);
     let warnings = warnings.collect();
     let before = spec.schedule.clone();
     with_mode(&mut service.wording, mode);

@@ -109,7 +109,7 @@ impl Planner {
         let tasks = by_run(draft, key).remove(&iteration).unwrap_or_default();
         let here = || {
             let node = draft.world.node(&key.node_id);
-            key.slot != 0 || node.is_some_and(|n| takes_part(service, n))
+            key.slot != 0 || node.is_some_and(|n| takes_part(&draft.world, service, n))
         };
         if is_complete(&tasks)
             || tasks.iter().any(|t| t.is_live())

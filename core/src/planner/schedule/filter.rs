@@ -48,6 +48,8 @@ pub(in crate::planner) struct Wants {
     pub encrypted: Option<String>,
     /// Affinity rules with current locations; set by callers that have the replicated state.
     pub rules: Vec<Rule>,
+    /// Whether a drained or paused node will do, because the task's data could not be moved off it.
+    pub any_availability: bool,
 }
 
 /// Reason why one node cannot take the task. Equal reasons are counted together.
@@ -77,11 +79,13 @@ pub(in crate::planner) enum Refused {
     Permission(&'static str),
     /// The node is reserved for a task of a higher priority.
     Kept,
-    /// The volume of the task's slot is on another node.
+    /// The task's data is on another node.
     Volume {
         home: String,
-        slot: u64,
+        remedy: String,
     },
+    /// The node has a copy of this volume that is not the current one.
+    StaleCopy(String),
 }
 
 impl Refused {
@@ -98,7 +102,7 @@ impl Refused {
             Self::HostPort(_) => Filter::HostPort,
             Self::MaxReplicas => Filter::MaxReplicas,
             Self::Plugin { .. } | Self::Encryption(_) => Filter::Plugin,
-            Self::Volume { .. } => Filter::Volume,
+            Self::Volume { .. } | Self::StaleCopy(_) => Filter::Volume,
         }
     }
 }
@@ -121,7 +125,7 @@ fn chosen(service: &Service) -> BTreeMap<String, Vec<String>> {
 }
 
 /// Whether `node` meets the current constraints and platforms of a service.
-pub(in crate::planner) fn suits(service: &Service, node: &Node) -> bool {
+pub(crate) fn suits(service: &Service, node: &Node) -> bool {
     let wants = Wants {
         constraints: constraints(service),
         platforms: platforms(service),
@@ -164,6 +168,7 @@ impl Wants {
             priority: placement.map_or(0, |p| p.priority),
             encrypted: None,
             rules: Vec::new(),
+            any_availability: false,
         }
     }
 
@@ -179,7 +184,7 @@ impl Wants {
         if node.state() != NodeState::Ready {
             return Err(Refused::State(node.state()));
         }
-        if node.availability() != Availability::Active {
+        if node.availability() != Availability::Active && !self.any_availability {
             return Err(Refused::Availability(node.availability()));
         }
         Ok(())
@@ -388,6 +393,7 @@ impl Wants {
             Refused::Volume { home, .. } => {
                 format!("without its volume, which is on node {home}")
             }
+            Refused::StaleCopy(volume) => format!("with an outdated copy of volume {volume}"),
         }
     }
 }

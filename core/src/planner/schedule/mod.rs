@@ -13,6 +13,7 @@ pub(super) mod label;
 mod nodes;
 mod place;
 mod preempt;
+mod prefer;
 mod queue;
 mod tree;
 mod usage;
@@ -28,7 +29,7 @@ use skep_proto::v1::{Node, Service, Task, TaskPatch, TaskState, TaskStatus, Verd
 
 use super::chosen::held_back;
 use super::draft::Draft;
-use super::home::pinned_to;
+use super::volumes::{self, Spot};
 use super::{Planner, Reason};
 use crate::state::{Applied, Changed, Nanos, SlotKey};
 
@@ -81,6 +82,9 @@ impl Planner {
         for number in &hopeful {
             let node = self.usage.name(*number);
             pinned.extend(self.queue.pinned.get(node).into_iter().flatten().cloned());
+        }
+        if !hopeful.is_empty() {
+            pinned.extend(self.queue.pinned.get("").into_iter().flatten().cloned());
         }
         self.note_moved(draft);
         let mut dirty = std::mem::take(&mut self.queue.dirty_groups);
@@ -242,13 +246,33 @@ impl Planner {
         let Some(task) = draft.world.task(id).cloned() else {
             return;
         };
-        let (Some(service), Some(node)) = (
-            draft.service(&task.service_id),
-            pinned_to(&draft.world, &task).and_then(|id| draft.world.node(&id).cloned()),
-        ) else {
+        let Some(service) = draft.service(&task.service_id) else {
             return;
         };
-        let wants = self.wants_now(draft, &service, task.template_version);
+        let mut wants = self.wants_now(draft, &service, task.template_version);
+        let found = match volumes::spot(&draft.world, &task) {
+            Spot::Anywhere => return self.sync(draft, &id.into()),
+            Spot::On(node) => Ok(node),
+            Spot::Avoiding(stale) => {
+                let fit = |node: &Node| self.fits(&wants, self.usage.known(node.id()));
+                let load = |node: &Node| self.usage.of(node.id()).live;
+                let found = volumes::best_without(&draft.world, &stale, fit, load);
+                found.map_err(|tally| tally.brief(&wants, draft.now, false))
+            }
+            Spot::Nowhere { reason, remedy } => Err(volumes::verdict(reason, remedy, draft.now)),
+        };
+        let node = match found.map(|node| draft.world.node(&node).cloned()) {
+            Ok(Some(node)) => node,
+            Ok(None) => return,
+            Err(verdict) => {
+                let promised = self.withdraw(&Owner::Task(id.to_owned()));
+                self.refuse(draft, &[task], &verdict);
+                return self.let_go(promised);
+            }
+        };
+        if volumes::may_linger(&draft.world, &task) {
+            Arc::make_mut(&mut wants).any_availability = true;
+        }
         let mut verdict = held_back(&draft.world, &wants, &task, draft.now);
         if verdict.is_none() {
             let short = self.short_of_addresses_now(draft, &service, &wants, 1);
@@ -363,6 +387,7 @@ impl Planner {
             ..TaskPatch::default()
         });
         self.note_placed(draft, &applied);
+        self.note_reserved(draft, task);
         draft.reasons.push(Reason::Placed {
             task: task.short_name(),
             node: name_of(node),

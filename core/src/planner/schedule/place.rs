@@ -10,15 +10,16 @@ use skep_proto::v1::{ClusterSpec, PlacementStrategy, Resources, Task};
 
 use super::super::addresses::encrypted;
 use super::super::draft::Draft;
-use super::super::{CHANGES_MAX, Planner, hold};
+use super::super::{CHANGES_MAX, Planner};
 use super::Score;
 use super::filter::{Refused, Wants};
 use super::nodes::{Class, Key, RANKED_MAX};
 use super::preempt::preemption;
+use super::prefer::Copies;
 use super::queue::{Group, Owner};
 use super::tree::{Heap, Next, Tree};
+use crate::state::Nanos;
 use crate::state::seed::Rng;
-use crate::state::{Nanos, SlotKey};
 
 /// Minimum number of nodes to rank in a label group that is too large to rank whole.
 const CANDIDATES_MIN: usize = 8;
@@ -56,17 +57,15 @@ impl Planner {
             tasks.truncate(*enough_for);
             self.await_addresses(group);
         }
-        // A slot that was held goes on where its volumes were copied.
+        let mut copies = Copies::default();
         tasks.retain(|task| {
-            let Some(node) = hold::held_on(&draft.world, &service, task) else {
+            if !task.volumes.is_empty() && !self.queue.is_grouped(task.id()) {
+                return false;
+            }
+            let Some(node) = self.preferred(draft, &service, &wants, task, &mut copies) else {
                 return true;
             };
-            // The record that said so may go now.
-            self.dirty.slots.insert(SlotKey::of(task));
             let number = self.usage.number(node.id());
-            if self.fits(&wants, number).is_err() {
-                return true;
-            }
             self.assign(draft, task, &node, number, &wants);
             if !wants.rules.is_empty() {
                 Arc::make_mut(&mut wants).note_placed(&node);
@@ -80,6 +79,11 @@ impl Planner {
             if draft.is_full() {
                 self.queue.dirty_groups.insert(group.clone());
                 return;
+            }
+            // Another task has taken one of its volumes to a node meanwhile.
+            if !task.volumes.is_empty() && !self.queue.is_grouped(task.id()) {
+                waiting = rest;
+                continue;
             }
             match tree.next() {
                 Next::Full => break,
@@ -354,7 +358,7 @@ impl Planner {
 
     /// Returns the requirements of a template's tasks, with the
     /// current locations for affinity rules, and network encryption.
-    pub(super) fn wants_now(
+    pub(in crate::planner) fn wants_now(
         &mut self,
         draft: &Draft,
         service: &Arc<skep_proto::v1::Service>,

@@ -8,7 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
 use super::preempt::priority;
-use crate::planner::home::pinned_to;
+use crate::planner::volumes::{Spot, spot};
 use crate::state::{ById, Id, World};
 
 /// Tasks with the same requirements: (service, task template version).
@@ -33,7 +33,8 @@ enum Place {
 pub(in crate::planner) struct Queue {
     /// Tasks of each group, in the order of their slots.
     pub(super) groups: BTreeMap<Group, BTreeSet<(u64, Id)>>,
-    /// Tasks that may run on one node only, by that node.
+    /// Tasks that may run on one node only, by that node. Under "" are those that are placed one by one
+    /// because their volumes rule out some nodes, or all.
     pub(super) pinned: BTreeMap<String, BTreeSet<String>>,
     pub(super) dirty_groups: BTreeSet<Group>,
     pub(super) dirty_pinned: BTreeSet<String>,
@@ -126,6 +127,11 @@ impl Queue {
         self.dirty_pinned.extend(of_service.map(str::to_owned));
     }
 
+    /// Whether a task waits as part of its group.
+    pub(super) fn is_grouped(&self, id: &str) -> bool {
+        matches!(self.places.get(&id.into()), Some(Place::Group(..)))
+    }
+
     /// Whether more than `than` tasks of a group wait.
     pub(super) fn is_longer(&self, group: &Group, than: usize) -> bool {
         self.groups
@@ -196,9 +202,10 @@ fn place(world: &World, task: &Task) -> Option<Place> {
     if task.state() >= TaskState::Assigned || !task.is_live() {
         return None;
     }
-    Some(match pinned_to(world, task) {
-        Some(node) => Place::Node(node),
-        None => {
+    Some(match spot(world, task) {
+        Spot::On(node) => Place::Node(node),
+        Spot::Avoiding(_) | Spot::Nowhere { .. } => Place::Node(String::new()),
+        Spot::Anywhere => {
             let group = (task.service_id.as_str().into(), task.template_version);
             Place::Group(group, task.slot)
         }

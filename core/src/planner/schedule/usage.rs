@@ -187,6 +187,12 @@ impl Usage {
         self.number_of(&Id::from(node_id))
     }
 
+    /// Returns the number of a node, or one that no node has if it has none yet.
+    pub(super) fn known(&self, node_id: &str) -> usize {
+        let number = self.numbers.get(&Id::from(node_id));
+        number.copied().unwrap_or(usize::MAX)
+    }
+
     fn number_of(&mut self, node: &Id) -> usize {
         if let Some(number) = self.numbers.get(node) {
             return *number;

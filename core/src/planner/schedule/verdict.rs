@@ -13,7 +13,9 @@ use super::filter::{Refused, Wants, bytes, cpus};
 use super::generic::Short;
 use super::name_of;
 use crate::planner::explain::count;
+use crate::planner::home::pinned_to;
 use crate::planner::survey::counted;
+use crate::state::volume::holder;
 use crate::state::{Nanos, World};
 
 /// Maximum reasons in a verdict that is stored with each waiting task: those of the most nodes.
@@ -60,7 +62,7 @@ impl Tally {
         self.add_alike(node, refused, 1);
     }
 
-    /// Counts all nodes but `home`, which has the volume of the task's slot, as refusals.
+    /// Counts all nodes but `home`, which has the task's data, as refusals.
     pub fn add_away_from_home(&mut self, world: &World, task: &Task, home: &Node) {
         let Some(other) = world.nodes().find(|node| node.id() != home.id()) else {
             return;
@@ -68,9 +70,20 @@ impl Tally {
         if task.slot == 0 {
             return;
         }
+        let mut volumes = world.volumes_of_task(task);
+        let remedy = match volumes.find(|volume| holder(volume) == Some(home.id())) {
+            // The notes on the volume name the ways on.
+            Some(_) if home.state() != NodeState::Ready => String::new(),
+            Some(volume) => format!("skep volume move {} NODE", volume.name),
+            None if pinned_to(world, task).is_none() => String::new(),
+            None => format!(
+                "skep service update --reset-home {} {} (gives the volume up)",
+                task.slot, task.service_name
+            ),
+        };
         let refused = Refused::Volume {
             home: name_of(home),
-            slot: task.slot,
+            remedy,
         };
         let others = world.node_count().saturating_sub(1);
         self.add_alike(other, refused, u32::try_from(others).unwrap_or(u32::MAX));
@@ -328,8 +341,7 @@ fn remedy(wants: &Wants, refused: &Refused, node: &str, many: bool) -> String {
             format!("skep node update --allow {what} {node}")
         }
         Refused::Kept => "wait, or raise its own: skep service update --priority".to_owned(),
-        Refused::Volume { slot, .. } => {
-            format!("skep service update --reset-home {slot} {service} (gives the volume up)")
-        }
+        Refused::Volume { remedy, .. } => remedy.clone(),
+        Refused::StaleCopy(volume) => format!("skep volume rm {node}/{volume} (deletes that copy)"),
     }
 }

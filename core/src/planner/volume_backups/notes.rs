@@ -46,7 +46,9 @@ pub fn surplus(world: &World, spec: &ServiceSpec) -> Option<String> {
             spec: Some(spec.clone()),
             ..Service::default()
         };
-        let nodes = world.nodes().filter(|node| takes_part(&service, node));
+        let nodes = world
+            .nodes()
+            .filter(|node| takes_part(world, &service, node));
         asked = on(nodes.count());
     }
     too_many(spec, asked.saturating_sub(SLOT_BACKUPS_MAX))

@@ -12,6 +12,7 @@ mod node;
 mod port;
 mod reference;
 mod slot;
+mod volume;
 
 use std::fmt;
 
@@ -46,6 +47,7 @@ const PROPERTIES: &[Property] = &[
     ("job", job::check),
     ("address", address::check),
     ("port", port::check),
+    ("volume", volume::check),
 ];
 
 /// Returns all violated invariants of a state between two transactions.

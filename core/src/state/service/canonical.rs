@@ -68,7 +68,7 @@ pub fn wording(mut written: ServiceSpec, canonical: &ServiceSpec) -> Option<Box<
 }
 
 /// Whether tasks of the old template must be replaced to match the new one. Both are
-/// canonical. Registry credentials, restart policy and placement take effect without a new
+/// canonical. Registry credentials, restart policy, placement and kinds of volumes take effect without a new
 /// template. So do published ports, which concern load balancing, unless the tasks' own nodes
 /// have to open them.
 pub fn replaces_tasks(
@@ -100,6 +100,9 @@ fn essence(task: &TaskSpec) -> TaskSpec {
     }
     for container in task.containers_mut() {
         container.registry_auth.clear();
+        for mount in &mut container.mounts {
+            mount.volume_kind = 0;
+        }
         if container.image.contains('@') {
             // The digest identifies the image; the id only helps nodes to get it.
             container.image_id.clear();

@@ -34,6 +34,7 @@ pub use image::registry;
 pub use placement::{GENERIC_COUNT_MAX, PRIORITY_MAX};
 pub use policy::log_driver;
 pub use volume_backup::{SLOT_BACKUPS_MAX, slot_backups};
+pub(crate) use volumes::{current_volumes, is_singleton, is_tracked, named_volumes};
 pub use volumes::{
     has_homes, has_local_data, has_volume_per_slot, is_per_slot, name_on, names_slot,
 };

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use skep_proto::v1::{Mount, MountType};
+use skep_proto::v1::{Mount, MountType, VolumeKind};
 use skep_proto::{Error, Result};
 
 use super::placeholder;
+use super::volumes::is_tracked;
 use crate::state::check;
 
 /// Permission bits, including the sticky and set-id bits.
@@ -134,6 +135,7 @@ fn options(at: &str, kind: MountType, mount: &Mount) -> Result<()> {
         ("volume_driver", !mount.volume_driver.is_empty()),
         ("volume_options", !mount.volume_options.is_empty()),
         ("volume_subpath", !mount.volume_subpath.is_empty()),
+        ("volume_kind", mount.volume_kind != 0),
     ];
     let tmpfs = [
         ("tmpfs_size_bytes", mount.tmpfs_size_bytes != 0),
@@ -212,6 +214,24 @@ fn bind_options(at: &str, mount: &Mount) -> Result<()> {
 }
 
 fn volume_options(at: &str, mount: &Mount) -> Result<()> {
+    let kind = format!("{at}.volume_kind");
+    match VolumeKind::try_from(mount.volume_kind) {
+        Err(_) => {
+            return Err(Error::invalid(
+                kind,
+                format!("{} is not a kind of volume", mount.volume_kind),
+            )
+            .hint("it can be single, per-node or shared"));
+        }
+        Ok(VolumeKind::Single | VolumeKind::Shared) if !is_tracked(mount) => {
+            return Err(Error::invalid(
+                kind,
+                "needs a volume whose name is the same for every task of a slot, on every node",
+            )
+            .hint("give the volume a name without {{.Task.ID}}, {{.Task.Name}} or {{.Node}}"));
+        }
+        Ok(_) => {}
+    }
     let driver = format!("{at}.volume_driver");
     if !mount.volume_driver.is_empty() {
         check::word(&driver, &mount.volume_driver)?;

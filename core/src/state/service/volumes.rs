@@ -3,7 +3,10 @@
 use skep_proto::names::EPHEMERAL_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::template::{self, Facts};
-use skep_proto::v1::{ContainerSpec, Mount, MountType, Node, Service};
+use skep_proto::v1::{
+    ContainerSpec, Mount, MountType, Node, Service, ServiceSpec, TaskSpec, VolumeKind,
+};
+use skep_proto::volumes::NAME_BYTES_MAX;
 
 /// Whether the volume is stored on the node's own disk.
 fn is_local(mount: &Mount) -> bool {
@@ -36,7 +39,9 @@ pub(super) fn is_ephemeral(mount: &Mount) -> bool {
 pub fn has_local_data(container: &ContainerSpec) -> bool {
     container.mounts.iter().any(|mount| match mount.r#type() {
         MountType::Bind => true,
-        MountType::Volume => is_local(mount) && !is_ephemeral(mount),
+        MountType::Volume => {
+            (is_local(mount) && !is_ephemeral(mount)) || mount.volume_kind() == VolumeKind::Single
+        }
         MountType::Tmpfs => false,
     })
 }
@@ -74,6 +79,52 @@ pub fn name_on(service: &Service, slot: u64, node: &Node, source: &str) -> Optio
     };
     let name = template::expand_name(source, &facts).ok();
     name.filter(|_| is_constant(source))
+}
+
+/// Whether the swarm keeps a record of the mount's volume: it has a name that is the same for every task
+/// of a slot, on every node.
+pub(crate) fn is_tracked(mount: &Mount) -> bool {
+    let source = mount.source.as_str();
+    let names_host = template::has_any(source) && source.contains(".Node");
+    mount.r#type() == MountType::Volume
+        && !source.is_empty()
+        && !is_ephemeral(mount)
+        && is_constant(source)
+        && !names_host
+}
+
+/// Iterates over the volumes with a record that a task of the slot mounts, by name.
+pub(crate) fn named_volumes<'a>(
+    service: &'a Service,
+    task: Option<&'a TaskSpec>,
+    slot: u64,
+) -> impl Iterator<Item = (String, &'a Mount)> {
+    let containers = task.into_iter().flat_map(TaskSpec::containers);
+    let mounts = containers.flat_map(|container| &container.mounts);
+    mounts
+        // The slot of a global service is its node.
+        .filter(move |mount| is_tracked(mount) && (slot != 0 || !names_slot(&mount.source)))
+        .filter_map(move |mount| {
+            let name = name_on(service, slot, &Node::default(), &mount.source)?;
+            (1..=NAME_BYTES_MAX)
+                .contains(&name.len())
+                .then_some((name, mount))
+        })
+}
+
+/// Iterates over the volumes that new tasks of the slot mount.
+pub(crate) fn current_volumes(
+    service: &Service,
+    slot: u64,
+) -> impl Iterator<Item = (String, &Mount)> {
+    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    named_volumes(service, task, slot)
+}
+
+/// Whether the service runs at most one task at a time, even under load.
+pub(crate) fn is_singleton(spec: &ServiceSpec) -> bool {
+    let by_load = spec.scaling.as_ref().map_or(0, |scaling| scaling.max);
+    !spec.is_global() && spec.replicas().max(by_load).max(spec.max_concurrent()) <= 1
 }
 
 /// Whether the service's slots are bound to the nodes that have their volumes.

@@ -1,0 +1,418 @@
+//! Takes a move through the stages that depend on tasks and nodes. The leader reports those that
+//! depend on copying (`verbs::volume_report`).
+//!
+//! The source's copies are discarded only once the tasks are healthy on the target. If they fail
+//! before, the volumes go back; if they fail afterwards, the target may have newer data and both
+//! copies are kept.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::{Change, HealthCheck, NodeState, Task, TaskSpec, TaskState, VolumeMove};
+
+use super::evacuate::must_leave;
+use crate::planner::Planner;
+use crate::planner::dirty::Wake;
+use crate::planner::draft::Draft;
+use crate::planner::explain::{outcome, span};
+use crate::planner::schedule::name_of;
+use crate::state::volume::{container_started, has_started};
+use crate::state::volume_move::Move;
+use crate::state::{Nanos, World};
+
+const SECOND_NS: Nanos = 1_000_000_000;
+/// How long a node may be down before a move that has not switched yet is undone.
+const COPY_DOWN_NS_MAX: Nanos = 30 * SECOND_NS;
+/// How long the target may be down, or have no room, before the volumes go back.
+const TARGET_WAIT_NS_MAX: Nanos = 60 * SECOND_NS;
+/// Time for the tasks to end, in addition to their grace and drain periods.
+const STOP_NS_MAX: Nanos = 60 * SECOND_NS;
+/// Time for the tasks to become healthy, in addition to their start period.
+const START_NS_MAX: Nanos = 900 * SECOND_NS;
+/// How long a task without a health check has to run to count as healthy.
+const STEADY_NS: Nanos = 5 * SECOND_NS;
+
+impl Planner {
+    /// Advances the move of the volume `name` by at most one stage.
+    pub(super) fn advance(&mut self, draft: &Draft, name: &str, state: &VolumeMove) -> Vec<Change> {
+        let world = &draft.world;
+        let mut ids = BTreeSet::new();
+        let tasks = state
+            .volumes
+            .iter()
+            .flat_map(|name| world.tasks_mounting(name));
+        let mut step = Step {
+            world,
+            now: draft.now,
+            tasks: tasks.filter(|task| ids.insert(task.id())).collect(),
+            moving: Move::of(world, state.clone()),
+            wake_at: None,
+        };
+        if state.stage() < Stage::Starting {
+            step.before_switch();
+        } else {
+            step.note_use(|task| self.dirty.ran_since.contains_key(task.id()));
+            step.after_switch();
+        }
+        if let Some(at) = step.wake_at {
+            self.dirty.wake(at, Wake::Volume(name.to_owned()));
+        }
+        // Other volumes may have waited for this move.
+        self.dirty.targets |= !step.moving.state.is_active();
+        step.moving.changes(world)
+    }
+}
+
+struct Step<'a> {
+    world: &'a World,
+    now: Nanos,
+    /// All task records that mount one of the volumes.
+    tasks: Vec<&'a Arc<Task>>,
+    moving: Move,
+    wake_at: Option<Nanos>,
+}
+
+fn applied_at(task: &Task) -> Nanos {
+    task.status
+        .as_ref()
+        .map_or(0, |status| status.applied_at_ns)
+}
+
+fn spec<'a>(world: &'a World, task: &Task) -> Option<&'a TaskSpec> {
+    let service = world.service(&task.service_id)?;
+    service.template(task.template_version)?.task.as_ref()
+}
+
+fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
+    let check = spec(world, task)?.container.as_ref()?.health.as_ref();
+    check.filter(|check| check.test.first().is_none_or(|kind| kind != "NONE"))
+}
+
+/// Whether the task has a health check, in its spec or in its image.
+fn is_checked(world: &World, task: &Task) -> bool {
+    let container = task
+        .status
+        .as_ref()
+        .and_then(|status| status.container.as_ref());
+    container.is_some_and(|container| !container.health.is_empty())
+        || health_check(world, task).is_some_and(|check| !check.test.is_empty())
+}
+
+impl<'a> Step<'a> {
+    /// Whether this time has come. Sets the timer if not.
+    fn is_due(&mut self, since: Nanos, wait: Nanos) -> bool {
+        let at = since.saturating_add(wait);
+        if at > self.now {
+            self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
+        }
+        at <= self.now
+    }
+
+    /// Whether the node was removed, or has been down for this long.
+    fn is_lost(&mut self, node_id: &str, wait: Nanos) -> bool {
+        let Some(node) = self.world.node(node_id) else {
+            return true;
+        };
+        let down = node
+            .status
+            .as_ref()
+            .filter(|status| status.state() == NodeState::Down);
+        down.is_some_and(|status| self.is_due(status.since_ns, wait))
+    }
+
+    fn host(&self, node_id: &str) -> String {
+        let recorded = || self.moving.volumes.iter().find_map(|v| v.copy_on(node_id));
+        match self.world.node(node_id) {
+            Some(node) => name_of(node),
+            None => recorded()
+                .map_or("a removed node", |copy| &copy.hostname)
+                .to_owned(),
+        }
+    }
+
+    /// Returns the names of the source and the target.
+    fn hosts(&self) -> (String, String) {
+        let state = &self.moving.state;
+        (self.host(&state.from_node_id), self.host(&state.to_node_id))
+    }
+
+    /// Returns what moves, for messages: a task, or the volumes if they have none.
+    fn subject(&self) -> String {
+        match self.moving.state.task.as_str() {
+            "" => format!("volume {}", self.moving.state.volumes.join(", ")),
+            task => task.to_owned(),
+        }
+    }
+
+    /// Returns the command that removes all of the move's volumes from a node.
+    fn removal(&self, host: &str) -> String {
+        let copies = self
+            .moving
+            .state
+            .volumes
+            .iter()
+            .map(|name| format!("{host}/{name}"));
+        format!("skep volume rm {}", copies.collect::<Vec<_>>().join(" "))
+    }
+
+    /// Returns the tasks on a node that have not ended.
+    fn active_on(&self, node_id: &str) -> Vec<&'a Arc<Task>> {
+        let here =
+            |task: &&Arc<Task>| task.node_id == node_id && task.is_placed() && !task.is_terminal();
+        self.tasks.iter().copied().filter(here).collect()
+    }
+
+    /// Whether these tasks have had all the time to stop that they may take.
+    fn stop_is_overdue(&mut self, tasks: &[&Arc<Task>]) -> bool {
+        let period = |task: &&Arc<Task>| {
+            let spec = spec(self.world, task)?;
+            let drain = spec
+                .container
+                .as_ref()
+                .map_or(0, |c| c.drain_period_ns.max(0));
+            Some(spec.stop_grace_ns().saturating_add(drain))
+        };
+        let longest = tasks.iter().filter_map(period).max().unwrap_or(0);
+        self.is_due(
+            self.moving.state.stage_at_ns,
+            STOP_NS_MAX.saturating_add(longest),
+        )
+    }
+
+    fn before_switch(&mut self) {
+        let state = self.moving.state.clone();
+        let (from, to) = self.hosts();
+        let source = self.world.node(&state.from_node_id);
+        let is_needed = || {
+            let mut volumes = self.moving.volumes.iter();
+            volumes.any(|volume| source.is_some_and(|node| must_leave(self.world, volume, node)))
+        };
+        let is_intact = self.moving.has_copies(&state.from_node_id, State::Current)
+            && self.moving.volumes.iter().all(|volume| !volume.removing);
+        let running = self.active_on(&state.from_node_id);
+        let problem = if !is_intact || !self.moving.is_on(&state.from_node_id) {
+            format!("the copy on {from} was removed or given up")
+        } else if state.automatic && state.stage() == Stage::Copying && !is_needed() {
+            "the move is no longer needed".to_owned()
+        } else if self.is_lost(&state.from_node_id, COPY_DOWN_NS_MAX) {
+            format!("{from} is down")
+        } else if self.is_lost(&state.to_node_id, COPY_DOWN_NS_MAX) {
+            format!("{to} is down")
+        } else if state.stage() != Stage::Stopping {
+            return;
+        } else if running.is_empty() {
+            return self.moving.enter(Stage::Finishing, self.now);
+        } else if self.stop_is_overdue(&running) {
+            format!("{} did not stop in time", self.subject())
+        } else {
+            return;
+        };
+        let hint = format!("{} stays on {from}", self.subject());
+        self.moving.fail(&problem, hint, self.now);
+    }
+
+    /// Returns the tasks that have been on the target since the switch.
+    fn arrived(&self) -> Vec<&'a Arc<Task>> {
+        let state = &self.moving.state;
+        let is_new = |task: &&Arc<Task>| {
+            task.node_id == state.to_node_id && applied_at(task) >= state.stopped_at_ns
+        };
+        self.tasks.iter().copied().filter(is_new).collect()
+    }
+
+    /// Records what use the tasks have made of the new copies. `ran`: the task has just ended, and was
+    /// running before.
+    fn note_use(&mut self, ran: impl Fn(&Task) -> bool) {
+        for task in self.arrived() {
+            let main = task
+                .status
+                .as_ref()
+                .and_then(|status| status.container.as_ref());
+            // Without a health check, a container may serve as soon as it has started.
+            let served = matches!(task.state(), TaskState::Running | TaskState::Complete)
+                || ran(task)
+                || (main.is_some_and(container_started) && !is_checked(self.world, task));
+            self.moving.state.served |= served;
+            self.moving.state.started |= served || has_started(task);
+        }
+    }
+
+    fn after_switch(&mut self) {
+        let state = self.moving.state.clone();
+        let (_, to) = self.hosts();
+        if !self.moving.is_on(&state.to_node_id) || self.moving.volumes.iter().any(|v| v.removing) {
+            return self.keep_both("another copy was chosen, or it was removed, meanwhile");
+        }
+        if self.world.node(&state.to_node_id).is_none() {
+            return self.go_back(&format!("{to} was removed from the swarm"));
+        }
+        if self.is_lost(&state.to_node_id, TARGET_WAIT_NS_MAX) {
+            return match state.served {
+                true => self.await_target(),
+                false => self.go_back(&format!("{to} is down")),
+            };
+        }
+        if state.stage() == Stage::Starting {
+            return self.await_health();
+        }
+        let running = self.active_on(&state.to_node_id);
+        if state.served {
+            self.keep_both(&format!(
+                "it fails there ({}), and may have newer data",
+                state.error
+            ));
+        } else if running.is_empty() {
+            self.go_back(&state.error);
+        } else if self.stop_is_overdue(&running) {
+            self.keep_both(&format!(
+                "it fails there ({}), and does not stop",
+                state.error
+            ));
+        }
+    }
+
+    fn await_health(&mut self) {
+        let state = self.moving.state.clone();
+        self.moving.explain("", String::new());
+        let is_down = |id: &str| {
+            self.world
+                .node(id)
+                .is_none_or(|n| n.state() == NodeState::Down)
+        };
+        if is_down(&state.to_node_id) {
+            return;
+        }
+        let has_failed = |task: &&Arc<Task>| {
+            matches!(task.state(), TaskState::Failed | TaskState::Rejected)
+                || (task.state() == TaskState::Complete && task.job_iteration == 0)
+        };
+        if let Some(task) = self.arrived().into_iter().find(has_failed) {
+            return self.turn_back(&format!("{} is {}", task.short_name(), outcome(task)));
+        }
+        let live: Vec<&Arc<Task>> = self.tasks.iter().copied().filter(|t| t.is_live()).collect();
+        // A task whose main container has exited counts as running until its others have stopped.
+        let runs = |task: &&Arc<Task>| task.state() == TaskState::Running && !task.has_exited();
+        if live.is_empty() && state.started && !state.served {
+            return self.keep_both("its tasks were stopped before they were healthy");
+        }
+        if live.iter().all(runs) {
+            let unchecked = live.iter().filter(|task| !is_checked(self.world, task));
+            let newest = unchecked.map(|task| applied_at(task)).max();
+            if newest.is_none_or(|since| self.is_due(since, STEADY_NS)) {
+                let up_at = live.iter().map(|task| applied_at(task)).max();
+                self.moving.state.downtime_ns =
+                    up_at.map_or(0, |at| at.saturating_sub(state.stopped_at_ns).max(0));
+                self.moving.complete(self.now);
+            }
+            return;
+        }
+        // The verdict from while the volumes were frozen is older than the stage.
+        let verdicts = live
+            .iter()
+            .filter(|task| !task.is_placed())
+            .filter_map(|task| task.verdict.as_ref());
+        let refused = verdicts
+            .filter(|verdict| verdict.nodes > 0)
+            .map(|verdict| &verdict.summary)
+            .next();
+        let start_period =
+            |task: &&Arc<Task>| Some(health_check(self.world, task)?.start_period_ns.max(0));
+        let patience =
+            START_NS_MAX.saturating_add(live.iter().filter_map(start_period).max().unwrap_or(0));
+        if let Some(why) = refused.filter(|_| self.is_due(state.stage_at_ns, TARGET_WAIT_NS_MAX)) {
+            self.turn_back(why);
+        } else if self.is_due(state.stage_at_ns, patience) {
+            self.turn_back(&format!("it was not healthy after {}", span(patience)));
+        }
+    }
+
+    /// Stops the tasks on the target so that the volumes can go back, unless they may have served.
+    fn turn_back(&mut self, why: &str) {
+        if self.moving.state.served {
+            return self.keep_both(&format!("it fails there ({why}), and may have newer data"));
+        }
+        self.moving.explain(why, String::new());
+        self.moving.enter(Stage::Returning, self.now);
+    }
+
+    /// Says that the tasks wait for a target that is down, because it may have newer data.
+    fn await_target(&mut self) {
+        let (from, to) = self.hosts();
+        let first = self
+            .moving
+            .state
+            .volumes
+            .first()
+            .cloned()
+            .unwrap_or_default();
+        let error = format!(
+            "{} has moved to {to}, which is down now; the old copy is still on {from}",
+            self.subject()
+        );
+        let hint = format!(
+            "it waits for {to}; to continue with the old copy: skep volume recover --from {from} {first}, \
+             or skep node rm {to} if that is gone for good"
+        );
+        self.moving.explain(&error, hint);
+    }
+
+    /// Makes the source's copies current again, if it still has them.
+    fn go_back(&mut self, why: &str) {
+        let state = self.moving.state.clone();
+        let source = self.world.node(&state.from_node_id);
+        let Some(source) = source.filter(|node| self.moving.has_copies(node.id(), State::Previous))
+        else {
+            return self.keep_both(&format!("it cannot run there ({why}), nor go back"));
+        };
+        let (from, to) = self.hosts();
+        // A node that is out of contact may have started a container unseen.
+        let is_ready = self
+            .world
+            .node(&state.to_node_id)
+            .is_some_and(|n| n.state() == NodeState::Ready);
+        let (kept, hint) = if state.started || !is_ready {
+            let removal = self.removal(&to);
+            (
+                State::Outdated,
+                format!("{to} keeps what was written there; if nobody needs it: {removal}"),
+            )
+        } else {
+            let first = state.volumes.first().cloned().unwrap_or_default();
+            (
+                State::Discarded,
+                format!("once that is fixed: skep volume move {first} {to}"),
+            )
+        };
+        let error = format!(
+            "{} does not start on {to}, and is back on {from} with its data from there: {why}",
+            self.subject()
+        );
+        self.moving.switch_back(source, kept);
+        self.moving.fail(&error, hint, self.now);
+    }
+
+    /// Ends the move with the target's copies current and the source's outdated.
+    fn keep_both(&mut self, but: &str) {
+        let (from, to) = self.hosts();
+        let first = self
+            .moving
+            .state
+            .volumes
+            .first()
+            .cloned()
+            .unwrap_or_default();
+        let error = format!(
+            "{} has moved to {to}, but {but}; the old copy is still on {from}",
+            self.subject()
+        );
+        let hint = format!(
+            "to take it back with its newest data: {}, then skep volume move {first} {from}; with \
+             the old copy: skep volume recover --from {from} {first}",
+            self.removal(&from)
+        );
+        self.moving.fail(&error, hint, self.now);
+    }
+}

@@ -1,0 +1,148 @@
+//! Starts moves that nobody asked for by name: off a drained node, and off a node on which the
+//! constraints allow none of the volume's tasks.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::{Availability, Change, Node, NodeState, SwarmVolume, VolumeMove};
+
+use super::target::{Demand, Group, Obstacle};
+use crate::planner::Planner;
+use crate::planner::dirty::Wake;
+use crate::planner::draft::Draft;
+use crate::planner::schedule::filter::{Wants, suits};
+use crate::state::change::put;
+use crate::state::volume::{holder, owner};
+use crate::state::volume_move::Move;
+use crate::state::{Nanos, World};
+
+/// How long the failure of a move that is not retried stays on record.
+const FAILURE_KEPT_NS: Nanos = 600_000_000_000;
+
+/// Whether the volume has to leave the node that holds it. That of a removed service stays.
+pub(super) fn must_leave(world: &World, volume: &SwarmVolume, node: &Node) -> bool {
+    let live = world
+        .tasks_mounting(&volume.name)
+        .filter(|task| task.is_live());
+    let mut services = live
+        .filter_map(|task| world.service(&task.service_id))
+        .peekable();
+    let owner = owner(world, volume).filter(|service| service.id() == volume.service_id);
+    if node.availability() == Availability::Drain {
+        return services.peek().is_some() || owner.is_some();
+    }
+    // An owner that does not run now keeps its data where it may run.
+    services.peek().is_some() && !services.chain(owner).any(|service| suits(service, node))
+}
+
+fn with_move(volume: &SwarmVolume, state: Option<VolumeMove>) -> Vec<Change> {
+    if volume.r#move == state {
+        return Vec::new();
+    }
+    vec![put(SwarmVolume {
+        r#move: state,
+        ..volume.clone()
+    })]
+}
+
+impl Planner {
+    /// Starts a move of a volume that has to leave its node, or records why there is none.
+    pub(super) fn evacuate(&mut self, draft: &Draft, volume: &Arc<SwarmVolume>) -> Vec<Change> {
+        let (world, now) = (&draft.world, draft.now);
+        let source = holder(volume).and_then(|id| world.node(id));
+        let Some(source) = source.filter(|node| must_leave(world, volume, node)) else {
+            return self.expire(volume, now);
+        };
+        let last = volume.r#move.as_ref();
+        let last =
+            last.filter(|last| last.from_node_id == source.id() && last.stage() != Stage::Done);
+        if let Some(last) =
+            last.filter(|last| last.stage() == Stage::Failed && last.retry_at_ns > now)
+        {
+            self.dirty
+                .wake(last.retry_at_ns, Wake::Volume(volume.name.clone()));
+            return Vec::new();
+        }
+        let group = Group::of(world, volume);
+        if source.state() != NodeState::Ready {
+            return Vec::new();
+        }
+        // Tried again whenever a node, a service or the use of a node changes.
+        self.misplaced.insert(volume.name.clone());
+        if group
+            .volumes
+            .values()
+            .any(|other| other.active_move().is_some())
+        {
+            return Vec::new();
+        }
+        let failures = last.map_or(0, |last| last.failures);
+        let (stage, error, hint) = if let Some(why) = group.immovable() {
+            (Stage::Stranded, why, String::new())
+        } else {
+            let wants = group.wants(|service| {
+                Wants::clone(&self.wants_now(draft, service, service.template_version))
+            });
+            let shunned = last.map_or("", |last| last.to_node_id.as_str());
+            match Demand::new(wants, &self.usage).best(world, &group, source.id(), shunned) {
+                Ok(target) => {
+                    let id = draft
+                        .seed
+                        .id("move", &format!("{}.{}", volume.name, world.version()));
+                    let state = VolumeMove {
+                        automatic: true,
+                        failures,
+                        ..group.start(id, source.id(), target.id(), now)
+                    };
+                    return Move::of(world, state).changes(world);
+                }
+                Err(None | Some((_, Obstacle::Unsuitable(_)))) => (
+                    Stage::Stranded,
+                    "no other node may run its tasks".to_owned(),
+                    String::new(),
+                ),
+                Err(Some((node, obstacle))) => {
+                    let (error, hint) = obstacle.explain(&node);
+                    (Stage::Blocked, error, hint)
+                }
+            }
+        };
+        if source.availability() != Availability::Drain {
+            // The verdicts of the waiting tasks tell why.
+            return self.expire(volume, now);
+        }
+        let unchanged = last.filter(|last| last.stage() == stage);
+        let state = VolumeMove {
+            volumes: vec![volume.name.clone()],
+            from_node_id: source.id().to_owned(),
+            stage: stage.into(),
+            stage_at_ns: unchanged.map_or(now, |last| last.stage_at_ns),
+            automatic: true,
+            task: group.task,
+            error,
+            hint,
+            failures,
+            ..VolumeMove::default()
+        };
+        with_move(volume, Some(state))
+    }
+
+    /// Drops the outcome of a move that did not succeed, once it no longer matters.
+    fn expire(&mut self, volume: &SwarmVolume, now: Nanos) -> Vec<Change> {
+        let Some(last) = volume
+            .r#move
+            .as_ref()
+            .filter(|last| last.stage() != Stage::Done)
+        else {
+            return Vec::new();
+        };
+        let is_moot = last.automatic && holder(volume) == Some(&last.from_node_id);
+        let until = last.stage_at_ns.saturating_add(FAILURE_KEPT_NS);
+        if last.stage() == Stage::Failed && !is_moot && until > now {
+            self.dirty.wake(until, Wake::Volume(volume.name.clone()));
+            return Vec::new();
+        }
+        with_move(volume, None)
+    }
+}

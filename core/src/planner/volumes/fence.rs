@@ -1,0 +1,117 @@
+//! Fencing of shared volumes that have one writer. A node that has lost the managers stops such a task
+//! by itself, and the replacement waits until it must have.
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{NodeState, Service, SwarmVolume, Task, TaskState, VolumeKind};
+
+use super::kind::is_ignored;
+use crate::planner::explain::span;
+use crate::planner::schedule::name_of;
+use crate::state::service::{is_singleton, named_volumes};
+use crate::state::{Nanos, World};
+
+/// Time without an answer from a leader after which a node stops a fenced task. Covers an election, or
+/// the restart of a lone manager.
+const FENCE_AFTER_NS: Nanos = 15_000_000_000;
+/// Allowance for the node's timers, and for a deposed leader that answers a little longer.
+const MARGIN_NS: Nanos = 5_000_000_000;
+
+/// Returns how long the task may run without contact to a leader; 0: for ever.
+pub(super) fn fence_after_ns(world: &World, service: &Service, task: &Task) -> Nanos {
+    let Some(spec) = service.spec.as_ref().filter(|spec| !spec.is_job()) else {
+        return 0;
+    };
+    let has_one_writer = |volume: &SwarmVolume| {
+        volume.kind() == VolumeKind::Shared
+            && (is_singleton(spec) || volume.slot != 0)
+            && (volume.declared || !is_ignored(world))
+    };
+    let policy = spec.disconnect.unwrap_or_default();
+    if policy.never_replace || !world.volumes_of_task(task).any(|v| has_one_writer(v)) {
+        return 0;
+    }
+    let template = service.template(task.template_version);
+    let mut mounts = named_volumes(service, template.and_then(|t| t.task.as_ref()), task.slot);
+    let writes = mounts.any(|(name, mount)| {
+        !mount.read_only && world.volume(&name).is_some_and(|v| has_one_writer(v))
+    });
+    if !writes {
+        return 0;
+    }
+    FENCE_AFTER_NS.saturating_add(policy.replace_after_ns.unwrap_or(0).max(0))
+}
+
+/// Returns the earlier task that holds `task` up longest, with the time by which it must have stopped:
+/// `Nanos::MAX` while its node can still report that it has.
+fn predecessor<'a>(world: &'a World, service: &Service, task: &Task) -> Option<(Nanos, &'a Task)> {
+    if task.fence_after_ns == 0 {
+        return None;
+    }
+    let stopped_by = |old: &'a Task| {
+        let lost_at = if old.state() == TaskState::Orphaned {
+            old.status.as_ref()?.applied_at_ns
+        } else if old.is_terminal() {
+            return None;
+        } else {
+            let status = world.node(&old.node_id)?.status.as_ref()?;
+            if status.state() != NodeState::Down {
+                return Some((Nanos::MAX, old));
+            }
+            status.since_ns
+        };
+        // The service may have been removed and created again.
+        let template = service
+            .template(old.template_version)
+            .or(service.current_template());
+        let grace = template?.task.as_ref()?.stop_grace_ns();
+        let wait = old
+            .fence_after_ns
+            .saturating_add(grace)
+            .saturating_add(MARGIN_NS);
+        Some((lost_at.saturating_add(wait).min(Nanos::MAX - 1), old))
+    };
+    let others = task
+        .volumes
+        .iter()
+        .flat_map(|name| world.tasks_mounting(name));
+    let earlier = others.filter(|old| {
+        old.fence_after_ns > 0
+            && old.id() != task.id()
+            && old.service_name == task.service_name
+            && old.is_placed()
+            && !old.is_live()
+    });
+    earlier
+        .filter_map(|old| stopped_by(old))
+        .max_by_key(|(at, _)| *at)
+}
+
+/// Returns the time before which the task must not start, because a predecessor may still write to its
+/// volumes; 0 if there is none.
+pub(in crate::planner) fn fenced_until(world: &World, service: &Service, task: &Task) -> Nanos {
+    predecessor(world, service, task).map_or(0, |(at, _)| at)
+}
+
+/// Explains why a prepared task waits for its predecessor; `None` if it does not.
+pub(in crate::planner) fn fence_note(
+    world: &World,
+    service: &Service,
+    task: &Task,
+    now: Nanos,
+) -> Option<String> {
+    let (at, old) = predecessor(world, service, task)?;
+    if at <= now || task.desired() != TaskState::Ready {
+        return None;
+    }
+    let node = world.node(&old.node_id);
+    let node = node.map_or_else(|| "a removed node".to_owned(), |node| name_of(node));
+    Some(match at {
+        Nanos::MAX => format!(
+            "starts when its predecessor on {node} has stopped writing to their shared volume"
+        ),
+        _ => format!(
+            "starts in {}: until then its predecessor on {node} may still write to their shared volume",
+            span(at - now)
+        ),
+    })
+}

@@ -1,0 +1,177 @@
+//! Volumes: where their data is, and what follows from that for tasks.
+//!
+//! - `record` keeps each volume's kind, owner and copies in line with its tasks and the nodes' reports.
+//! - `spot` is the rule for the scheduler; `tasks` applies it to tasks that have a node already.
+//! - `evacuate` starts moves off nodes on which the tasks may not stay, `target` finds their target,
+//!   and `advance` takes every move through its stages.
+//! - `fence` keeps two tasks from writing to one shared volume.
+//!
+//! Invariant: no task starts on an empty or outdated copy while a current one is known.
+
+mod advance;
+mod evacuate;
+mod fence;
+mod kind;
+mod notes;
+mod record;
+mod spot;
+pub(crate) mod target;
+mod tasks;
+#[cfg(test)]
+mod tests;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Change, Kind, SwarmVolume, Task};
+
+use super::Planner;
+use super::dirty::Wake;
+use super::draft::Draft;
+use crate::state::change::{put, remove};
+use crate::state::service::{current_volumes, is_singleton};
+use crate::state::volume::{holder, is_single};
+use crate::state::{SlotKey, World};
+
+pub(crate) use super::schedule::filter::suits;
+pub(super) use fence::{fence_note, fenced_until};
+pub(crate) use kind::is_ignored;
+pub(super) use notes::{explain, notes, notes_of_node, notes_of_service, problem};
+pub(crate) use notes::{listed, only_copies};
+pub(super) use spot::{Spot, best_without, excludes, spot, verdict};
+pub(super) use tasks::{awaits_move, has_data_on_node, may_linger, prepare, reason_to_stop};
+
+/// Number of task records up to which a volume is evaluated after each change of one.
+const TASKS_FOLLOWED_MAX: usize = 64;
+
+/// Whether a change of one task or of one node's report can matter to the volume. It cannot if many
+/// replicas have a copy each, and an evaluation would cost as much as there are replicas.
+fn is_affected(world: &World, name: &str, service_id: &str) -> bool {
+    let has_state =
+        |volume: &SwarmVolume| is_single(volume) || volume.removing || !volume.copies.is_empty();
+    let spec = world.service(service_id).and_then(|s| s.spec.as_ref());
+    world.volume(name).is_none_or(|volume| has_state(volume))
+        || spec.is_some_and(is_singleton)
+        || world.tasks_mounting(name).nth(TASKS_FOLLOWED_MAX).is_none()
+}
+
+impl Planner {
+    /// Evaluates one marked volume; returns `false` when none is left.
+    pub(super) fn next_volume(&mut self, draft: &mut Draft) -> bool {
+        for (name, service_id) in std::mem::take(&mut self.dirty.touched) {
+            if is_affected(&draft.world, &name, &service_id) {
+                self.dirty.volumes.insert(name);
+            }
+        }
+        if self.dirty.volumes.is_empty() && std::mem::take(&mut self.dirty.targets) {
+            self.dirty.volumes.extend(self.misplaced.iter().cloned());
+        }
+        let Some(name) = self.dirty.volumes.pop_first() else {
+            return false;
+        };
+        self.volume(draft, &name);
+        true
+    }
+
+    fn volume(&mut self, draft: &mut Draft, name: &str) {
+        self.dirty.let_sleep(&Wake::Volume(name.to_owned()));
+        self.misplaced.remove(name);
+        let before = draft.world.volume(name).cloned();
+        let after = record::reconciled(&draft.world, name, draft.now);
+        if before.as_deref() != after.as_ref() {
+            // The change marks the volume again, for the steps below.
+            let change = after.map_or_else(|| remove(Kind::Volume, name), put);
+            return self.commit(draft, vec![change]);
+        }
+        let Some(volume) = before else {
+            return;
+        };
+        self.mark_users(draft, &volume);
+        let changes = match volume.active_move() {
+            Some(moving) => self.advance(draft, name, moving),
+            None => self.evacuate(draft, &volume),
+        };
+        self.commit(draft, changes);
+    }
+
+    fn commit(&mut self, draft: &mut Draft, changes: Vec<Change>) {
+        for change in changes {
+            let applied = draft.change(change);
+            self.observe(&applied);
+        }
+    }
+
+    /// Marks what depends on a volume: its tasks, and global services that mount it.
+    fn mark_users(&mut self, draft: &Draft, volume: &SwarmVolume) {
+        for task in draft.world.tasks_mounting(&volume.name) {
+            self.dirty.slots.insert(SlotKey::of(task));
+            if task.is_live() && !task.is_placed() {
+                self.dirty.tasks.insert(task.id().into());
+                self.queue.task_again(task.id());
+            }
+        }
+        for id in &self.globals {
+            let Some(service) = draft.world.service(id) else {
+                continue;
+            };
+            let key = (id.clone(), volume.name.clone());
+            let node = holder(volume).map(str::to_owned);
+            if self.confined.get(&key) == node.as_ref()
+                || !current_volumes(service, 0).any(|(name, _)| name == volume.name)
+            {
+                continue;
+            }
+            self.dirty.fleets.insert(id.clone());
+            match node {
+                Some(node) => self.confined.insert(key, node),
+                None => self.confined.remove(&key),
+            };
+        }
+    }
+
+    /// Marks the volumes of a service that was changed or removed.
+    pub(super) fn mark_volumes_of_service(&mut self, draft: &Draft, service_id: &str) {
+        let world = &draft.world;
+        let owned = world.volumes_of_service(service_id).map(|v| &v.name);
+        let mounted = world.tasks_of_service(service_id).flat_map(|t| &t.volumes);
+        self.dirty.volumes.extend(owned.chain(mounted).cloned());
+        if world.service(service_id).is_none() {
+            self.confined.retain(|(id, _), _| id != service_id);
+        }
+    }
+
+    /// Marks the volumes that a node has or is about to get, after it was changed or removed.
+    pub(super) fn mark_volumes_of_node(&mut self, draft: &Draft, node_id: &str) {
+        let world = &draft.world;
+        let is_target = |volume: &SwarmVolume| {
+            volume
+                .active_move()
+                .is_some_and(|m| m.to_node_id == node_id)
+        };
+        let incoming = world.busy_volumes().filter(|v| is_target(v));
+        let recorded = world.volumes_on_node(node_id).chain(incoming);
+        self.dirty.volumes.extend(recorded.map(|v| v.name.clone()));
+        for task in world.tasks_on_node(node_id) {
+            self.dirty.touch_volumes(task);
+        }
+        let reported = world.node(node_id).into_iter().flat_map(|n| n.volumes());
+        let known = reported.filter(|v| world.volume(&v.name).is_some());
+        self.dirty
+            .touched
+            .extend(known.map(|v| (v.name.clone(), String::new())));
+    }
+
+    /// Handles a task that has just got its node. If it is the first with a new volume, the others
+    /// that mount the volume have to follow it, even within this decision.
+    pub(super) fn note_reserved(&mut self, draft: &Draft, task: &Task) {
+        self.dirty.targets = true;
+        self.dirty.touch_volumes(task);
+        let world = &draft.world;
+        for volume in world.volumes_of_task(task) {
+            let is_first = world.tasks_holding(&volume.name).nth(1).is_none();
+            if is_single(volume) && volume.current().is_none() && is_first {
+                for other in world.tasks_mounting(&volume.name) {
+                    self.sync(draft, &other.id().into());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Explains where the data of volumes is, what keeps tasks from it, and the ways on.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use skep_proto::names::Words;
+use skep_proto::objects::Identified;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::{
+    Explanation, Node, NodeState, Problem, Service, SwarmVolume, Task, VolumeKind,
+};
+
+use super::kind::is_ignored;
+use crate::planner::explain::span;
+use crate::planner::schedule::name_of;
+use crate::state::service::is_singleton;
+use crate::state::volume::{holder, loss, owner};
+use crate::state::{Nanos, World};
+
+/// Maximum names in one sentence; further ones are counted.
+const NAMED_MAX: usize = 10;
+/// Maximum volumes with notes in one explanation.
+const EXPLAINED_MAX: usize = 20;
+
+/// Formats names of volumes: `volume a`, `volumes a, b and 3 more`.
+pub(crate) fn listed(names: &[&str]) -> String {
+    let some: Vec<&str> = names.iter().take(NAMED_MAX).copied().collect();
+    let noun = if names.len() == 1 {
+        "volume"
+    } else {
+        "volumes"
+    };
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => format!("{noun} {}", some.join(", ")),
+        more => format!("{noun} {} and {more} more", some.join(", ")),
+    }
+}
+
+/// Iterates over the volumes whose current copy is on the node.
+pub(crate) fn only_copies<'a>(
+    world: &'a World,
+    node_id: &'a str,
+) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
+    world
+        .volumes_on_node(node_id)
+        .filter(move |volume| holder(volume) == Some(node_id))
+}
+
+/// Returns what can be done about a volume whose current copy is lost.
+fn ways_on(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
+    let name = &volume.name;
+    let mut notes = match &volume.backup {
+        Some(backup) => vec![
+            format!(
+                "the newest backup of {name} is {} old: {} on {}",
+                span(now.saturating_sub(backup.at_ns)),
+                backup.path,
+                backup.host
+            ),
+            format!("try: skep volume recover {name} restores that backup on another node"),
+        ],
+        None => vec![
+            format!("no backup of {name} is known"),
+            format!(
+                "try: skep volume recover {name} FILE restores a backup of yours on another node"
+            ),
+        ],
+    };
+    let is_usable = |node: &&Arc<Node>| {
+        let copy = volume.copy_on(node.id());
+        node.state() == NodeState::Ready
+            && copy.is_none_or(|copy| !matches!(copy.state(), State::Incoming | State::Discarded))
+    };
+    let others = world
+        .nodes_reporting(name)
+        .filter(is_usable)
+        .take(NAMED_MAX);
+    notes.extend(others.map(|node| {
+        let node = name_of(node);
+        format!(
+            "try: skep volume recover --from {node} {name} continues with the other copy on {node}"
+        )
+    }));
+    notes.push(format!(
+        "try: skep volume abandon {name} starts with an empty volume"
+    ));
+    notes
+}
+
+/// Describes a move that is under way or did not succeed, with the advice if there is any.
+fn of_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(String, Vec<String>)> {
+    let moving = volume.r#move.as_ref()?;
+    let host = |id: &str| {
+        world
+            .node(id)
+            .map_or_else(|| "a removed node".to_owned(), |n| name_of(n))
+    };
+    let (from, to, error) = (
+        host(&moving.from_node_id),
+        host(&moving.to_node_id),
+        &moving.error,
+    );
+    let under_way = |what: &str| format!("it is moving from {from} to {to}: {what}");
+    let what = match moving.stage() {
+        Stage::Done => return None,
+        Stage::Copying => under_way(&format!(
+            "{} MiB copied while its tasks run",
+            moving.bytes >> 20
+        )),
+        Stage::Stopping => under_way("its tasks are stopping"),
+        Stage::Finishing => under_way("the last changes are being copied"),
+        Stage::Starting if error.is_empty() => under_way("its tasks are starting there"),
+        Stage::Starting => error.clone(),
+        Stage::Returning => format!("it is going back from {to} to {from}: {error}"),
+        Stage::Failed if moving.automatic && holder(volume) == Some(&moving.from_node_id) => {
+            format!(
+                "its move off {from} failed, and is retried in {}: {error}",
+                span(moving.retry_at_ns.saturating_sub(now))
+            )
+        }
+        Stage::Failed => format!(
+            "its move failed {} ago: {error}",
+            span(now.saturating_sub(moving.stage_at_ns))
+        ),
+        Stage::Blocked => format!("it cannot leave {from} yet, so its tasks stay there: {error}"),
+        Stage::Stranded => format!("it stays on {from}, and its tasks wait for that node: {error}"),
+    };
+    let hint = Some(moving.hint.clone()).filter(|hint| !hint.is_empty());
+    Some((what, hint.into_iter().collect()))
+}
+
+/// Returns the problem of a volume that a service needs: it is lost, or cannot leave a drained node.
+pub(in crate::planner) fn problem(
+    world: &World,
+    volume: &SwarmVolume,
+    now: Nanos,
+) -> Option<Problem> {
+    let is_needed = || {
+        world.tasks_mounting(&volume.name).any(|t| t.is_live()) || owner(world, volume).is_some()
+    };
+    let is_stuck = volume.r#move.as_ref().is_some_and(|moving| {
+        moving.automatic && matches!(moving.stage(), Stage::Failed | Stage::Blocked)
+    });
+    let (what, notes) = match loss(world, volume) {
+        Some(loss) if is_needed() => (loss, ways_on(world, volume, now)),
+        None if is_stuck => of_move(world, volume, now)?,
+        _ => return None,
+    };
+    Some(Problem {
+        about: format!("volume {}", volume.name),
+        what,
+        notes,
+    })
+}
+
+/// Returns everything that is unusual about a volume.
+pub(in crate::planner) fn notes(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
+    let name = &volume.name;
+    let mut notes = Vec::new();
+    if let Some((what, advice)) = of_move(world, volume, now) {
+        notes.push(format!("volume {name}: {what}"));
+        notes.extend(advice);
+    }
+    if let Some(loss) = loss(world, volume) {
+        notes.push(format!("volume {name}: {loss}"));
+        notes.extend(ways_on(world, volume, now));
+    }
+    let outdated = volume
+        .copies
+        .iter()
+        .filter(|copy| copy.state() == State::Outdated);
+    notes.extend(outdated.take(NAMED_MAX).map(|copy| {
+        let host = &copy.hostname;
+        format!("volume {name}: the copy on {host} is outdated and not used; skep volume rm {host}/{name} deletes it")
+    }));
+    notes
+}
+
+/// Returns notes on the volumes that a service owns or its `live` tasks mount.
+pub(in crate::planner) fn notes_of_service(
+    world: &World,
+    service: &Service,
+    live: &[Arc<Task>],
+    now: Nanos,
+) -> Vec<String> {
+    let owned = world
+        .volumes_of_service(service.id())
+        .filter(|v| owner(world, v).is_some());
+    let mounted = live.iter().flat_map(|task| &task.volumes);
+    let names: BTreeSet<&String> = owned.map(|v| &v.name).chain(mounted).collect();
+    let is_alone = service.spec.as_ref().is_some_and(is_singleton);
+    let each = names
+        .into_iter()
+        .filter_map(|name| world.volume(name))
+        .map(|volume| {
+            let mut notes = notes(world, volume, now);
+            if is_alone
+                && volume.kind() == VolumeKind::PerNode
+                && !volume.declared
+                && !is_ignored(world)
+            {
+                notes.push(format!(
+                "volume {} has a copy on each node, because other tasks mount it elsewhere: this \
+                 service may start on another one",
+                volume.name
+            ));
+            }
+            notes
+        });
+    each.filter(|notes| !notes.is_empty())
+        .take(EXPLAINED_MAX)
+        .flatten()
+        .collect()
+}
+
+/// Returns notes on the volumes whose data is on a node.
+pub(in crate::planner) fn notes_of_node(world: &World, node: &Node, now: Nanos) -> Vec<String> {
+    let volumes: Vec<&Arc<SwarmVolume>> = only_copies(world, node.id()).collect();
+    let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
+    let held = (!names.is_empty()).then(|| format!("it has the only copy of {}", listed(&names)));
+    let each = volumes.iter().map(|volume| notes(world, volume, now));
+    let unusual = each
+        .filter(|notes| !notes.is_empty())
+        .take(EXPLAINED_MAX)
+        .flatten();
+    held.into_iter().chain(unusual).collect()
+}
+
+/// Explains one volume.
+pub(in crate::planner) fn explain(world: &World, volume: &SwarmVolume, now: Nanos) -> Explanation {
+    let name = &volume.name;
+    let headline = match (volume.kind(), volume.current()) {
+        (_, Some(copy)) => format!("volume {name} has a single copy, on {}", copy.hostname),
+        (VolumeKind::Single | VolumeKind::Unspecified, None) => {
+            format!("volume {name} has no data yet")
+        }
+        (kind, None) => format!("volume {name} is {}", kind.word()),
+    };
+    Explanation {
+        headline,
+        notes: notes(world, volume, now),
+        problems: problem(world, volume, now)
+            .into_iter()
+            .map(|p| Problem {
+                notes: Vec::new(),
+                ..p
+            })
+            .collect(),
+        ..Explanation::default()
+    }
+}

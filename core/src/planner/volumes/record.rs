@@ -1,0 +1,258 @@
+//! Keeps the record of a volume in line with the tasks that mount it and with what nodes report.
+//!
+//! A node's report changes only what is recorded about that node. The exception is a host that has
+//! joined again: it takes over the copy of a node that is gone if it knows that copy's random id.
+
+use std::sync::Arc;
+
+use skep_proto::names::STACK_LABEL;
+use skep_proto::objects::Identified;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::{Node, NodeState, Service, SwarmVolume, Task, TaskState, VolumeCopy};
+use skep_proto::volumes::UNLABELLED_PREFIX;
+
+use super::kind::{self, User};
+use crate::planner::home;
+use crate::resolve::node_name;
+use crate::state::service::names_slot;
+use crate::state::volume::{has_started, is_single, new_volume, owner, set_copy};
+use crate::state::{Nanos, World};
+
+/// Number of copies of a volume beyond which further outdated ones are not recorded.
+const COPIES_MAX: usize = 100;
+
+/// Returns the record as it should be; `None` if there should be none.
+pub(super) fn reconciled(world: &World, name: &str, now: Nanos) -> Option<SwarmVolume> {
+    let tasks: Vec<&Arc<Task>> = world.tasks_mounting(name).collect();
+    let stored = world.volume(name);
+    let mut volume = stored.map_or_else(|| new_volume(name), |stored| SwarmVolume::clone(stored));
+    // A new record also learns from the tasks of stopped services.
+    let counts = |task: &&Arc<Task>| {
+        task.is_live() || (stored.is_none() && task.desired() != TaskState::Remove)
+    };
+    let users = kind::users(world, name, tasks.iter().copied().filter(counts));
+    if stored.is_none() && users.is_empty() {
+        return None;
+    }
+    kind::update(world, &mut volume, &users, &tasks);
+    update_owner(world, &mut volume, &users, &tasks);
+    recognise_rejoined(world, &mut volume);
+    follow_reports(world, &mut volume, &tasks, now);
+    if volume.removing {
+        discard_when_unused(world, &mut volume, now);
+    } else if is_single(&volume) {
+        if volume.current().is_none() {
+            let adopted = || adopted(world, name, &users).filter(|_| stored.is_none());
+            if let Some(node) = last_used_on(world, &volume, &tasks).or_else(adopted) {
+                set_copy(&mut volume, node, State::Current);
+            }
+        }
+        mark_outdated(world, &mut volume);
+    }
+    let is_gone = tasks.is_empty()
+        && volume.copies.is_empty()
+        && volume.backup.is_none()
+        && volume.active_move().is_none()
+        && world.nodes_reporting(name).next().is_none();
+    (!is_gone).then_some(volume)
+}
+
+/// Whether the task has used its volumes, or is about to.
+fn has_used(task: &Task) -> bool {
+    task.state() == TaskState::Starting || has_started(task)
+}
+
+/// Names the owner. Its id is recorded only once one of its tasks has used the volume.
+pub(super) fn set_owner(volume: &mut SwarmVolume, service: &Service) {
+    let labels = service.spec.as_ref().map(|spec| &spec.labels);
+    let stack = labels.and_then(|labels| labels.get(STACK_LABEL));
+    if let Some(stack) = stack {
+        volume.stack.clone_from(stack);
+    }
+    if volume.service_name != service.name() {
+        service.name().clone_into(&mut volume.service_name);
+        volume.service_id.clear();
+    }
+}
+
+fn update_owner(world: &World, volume: &mut SwarmVolume, users: &[User<'_>], tasks: &[&Arc<Task>]) {
+    let present = owner(world, volume);
+    // A job owns a volume only until another service mounts it.
+    let candidate = users
+        .iter()
+        .map(|user| user.service)
+        .min_by_key(|service| service.is_job());
+    let better = candidate.filter(|new| present.is_none_or(|old| old.is_job() && !new.is_job()));
+    let Some(service) = better.or(present) else {
+        return;
+    };
+    if better.is_some() {
+        set_owner(volume, service);
+    }
+    if tasks
+        .iter()
+        .any(|task| task.service_id == service.id() && has_used(task))
+    {
+        service.id().clone_into(&mut volume.service_id);
+    }
+}
+
+/// Whether a node's report is of this very copy.
+fn is_same_copy(copy: &VolumeCopy, name: &str, node: &Node) -> bool {
+    // Machines that were cloned from one image share the id of their engine.
+    let is_same_host = !copy.id.starts_with(UNLABELLED_PREFIX) || copy.hostname == node_name(node);
+    !copy.id.is_empty() && is_same_host && node.volume(name).is_some_and(|v| v.id == copy.id)
+}
+
+/// Gives the copies of nodes that are gone to the nodes as which their hosts have joined again.
+fn recognise_rejoined(world: &World, volume: &mut SwarmVolume) {
+    for copy in volume.copies.clone() {
+        if world
+            .node(&copy.node_id)
+            .is_some_and(|node| node.state() != NodeState::Down)
+        {
+            continue;
+        }
+        let rejoined = world.nodes_reporting(&volume.name).find(|node| {
+            node.state() == NodeState::Ready
+                && volume.copy_on(node.id()).is_none()
+                && is_same_copy(&copy, &volume.name, node)
+        });
+        if let Some(node) = rejoined {
+            volume.copies.retain(|other| other.node_id != copy.node_id);
+            set_copy(volume, node, copy.state());
+        }
+    }
+}
+
+/// Updates each copy from the report of its node.
+fn follow_reports(world: &World, volume: &mut SwarmVolume, tasks: &[&Arc<Task>], now: Nanos) {
+    let (name, is_moving) = (volume.name.clone(), volume.active_move().is_some());
+    volume.copies.retain_mut(|copy| {
+        let Some(node) = world.node(&copy.node_id) else {
+            return !matches!(copy.state(), State::Incoming | State::Discarded);
+        };
+        node_name(node).clone_into(&mut copy.hostname);
+        let reported = node.volume(&name);
+        if copy.state() != State::Current {
+            if let Some(reported) = reported {
+                copy.id.clone_from(&reported.id);
+            }
+            // A copy that was never reported may be newer than the report.
+            let was_there = !copy.id.is_empty() || copy.state() == State::Outdated;
+            let is_awaited = is_moving && copy.state() == State::Incoming;
+            return !(node.lacks_volume(&name) && was_there && !is_awaited);
+        }
+        let runs =
+            |task: &&Arc<Task>| task.node_id == copy.node_id && task.is_live() && has_started(task);
+        match reported {
+            Some(reported) => {
+                let is_unlabelled = |id: &str| id.starts_with(UNLABELLED_PREFIX);
+                let is_same = copy.id == reported.id
+                    || (is_unlabelled(&copy.id) && is_unlabelled(&reported.id));
+                copy.missing = !is_same && !copy.id.is_empty() && !tasks.iter().any(runs);
+                if !copy.missing {
+                    copy.id.clone_from(&reported.id);
+                }
+            }
+            None if node.lacks_volume(&name) => copy.missing = !copy.id.is_empty(),
+            None => {}
+        }
+        true
+    });
+    // Removing a service and then its volume, with the engine's own command, is a way to start afresh.
+    let is_wanted = volume.backup.is_some()
+        || owner(world, volume).is_some_and(|service| service.id() == volume.service_id);
+    if !is_wanted && matches!(volume.copies.as_slice(), [only] if only.missing) {
+        volume.copies.clear();
+        volume.emptied_at_ns = now;
+    }
+}
+
+/// Returns the node on which a task uses the volume, or last did since it was emptied.
+fn last_used_on<'a>(
+    world: &'a World,
+    volume: &SwarmVolume,
+    tasks: &[&Arc<Task>],
+) -> Option<&'a Arc<Node>> {
+    let at = |task: &Task| {
+        task.status
+            .as_ref()
+            .map_or(0, |status| status.applied_at_ns)
+    };
+    let used = tasks.iter().filter(|task| {
+        has_used(task)
+            && (task.is_live() || volume.emptied_at_ns == 0 || at(task) > volume.emptied_at_ns)
+            // Other services had copies of their own.
+            && (!volume.was_per_node || volume.declared || task.service_name == volume.service_name)
+            && volume.copy_on(&task.node_id).is_none()
+            && world.node(&task.node_id).is_some()
+    });
+    let rank = |task: &Task| {
+        let is_service = task.job_iteration == 0;
+        (
+            task.is_live(),
+            task.is_live() && task.state() == TaskState::Running,
+            is_service,
+            at(task),
+        )
+    };
+    world.node(&used.max_by_key(|task| rank(task))?.node_id)
+}
+
+/// Returns the node that has the data of a volume from before its record: the slot's home, or the
+/// only node that reports a volume of this name.
+fn adopted<'a>(world: &'a World, name: &str, users: &[User<'_>]) -> Option<&'a Arc<Node>> {
+    let by_slot = users.iter().filter(|user| names_slot(&user.mount.source));
+    let mut homes = by_slot.filter_map(|user| world.node(home::of(user.service, user.slot)?));
+    homes.next().or_else(|| {
+        let mut nodes = world.nodes_reporting(name);
+        nodes.next().filter(|_| nodes.next().is_none())
+    })
+}
+
+/// Records as outdated what other nodes have beside the current copy.
+fn mark_outdated(world: &World, volume: &mut SwarmVolume) {
+    let Some(current) = volume.current().cloned() else {
+        return;
+    };
+    let name = volume.name.clone();
+    let holder_is_ready = world
+        .node(&current.node_id)
+        .is_some_and(|n| n.state() == NodeState::Ready);
+    for node in world.nodes_reporting(&name) {
+        // The holder itself may have joined again, before its old node is known to be down.
+        let may_be_holder = is_same_copy(&current, &name, node)
+            && (!holder_is_ready || current.hostname == node_name(node));
+        if node.state() == NodeState::Ready
+            && !may_be_holder
+            && volume.copy_on(node.id()).is_none()
+            && volume.copies.len() < COPIES_MAX
+        {
+            set_copy(volume, node, State::Outdated);
+        }
+    }
+}
+
+/// Discards all copies of a volume that is to be removed, once no task can use it any more.
+fn discard_when_unused(world: &World, volume: &mut SwarmVolume, now: Nanos) {
+    let name = volume.name.clone();
+    let uses = |task: &Arc<Task>| {
+        task.is_live()
+            || world
+                .node(&task.node_id)
+                .is_some_and(|n| n.state() != NodeState::Down)
+    };
+    if volume.active_move().is_some() || world.tasks_holding(&name).any(uses) {
+        return;
+    }
+    let recorded: Vec<String> = volume.copies.drain(..).map(|copy| copy.node_id).collect();
+    let recorded = recorded.iter().filter_map(|id| world.node(id));
+    for node in recorded.chain(world.nodes_reporting(&name)) {
+        set_copy(volume, node, State::Discarded);
+    }
+    volume.removing = false;
+    volume.emptied_at_ns = now;
+    volume.backup = None;
+    volume.r#move = None;
+}

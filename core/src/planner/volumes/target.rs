@@ -1,0 +1,287 @@
+//! Groups of volumes that move together, and the nodes that can take one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::{Availability, Node, NodeState, Service, SwarmVolume, VolumeMove};
+
+use crate::planner::addresses::wants_within;
+use crate::planner::explain_counts::in_use;
+use crate::planner::schedule::filter::Wants;
+use crate::planner::schedule::{Usage, name_of};
+use crate::state::service::{current_volumes, names_slot};
+use crate::state::volume::{holder, loss, owner};
+use crate::state::{Nanos, World};
+
+/// Maximum volumes in one move. Each of them stores the names of all.
+const VOLUMES_MAX: usize = 64;
+
+/// Volumes on one node that tasks mount together, with the services of these tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Group {
+    pub volumes: BTreeMap<String, Arc<SwarmVolume>>,
+    pub services: BTreeMap<String, Arc<Service>>,
+    /// Name of one of the tasks; empty if there is none.
+    pub task: String,
+    /// Other nodes on which these tasks have data.
+    elsewhere: BTreeSet<String>,
+}
+
+/// Reason why a node cannot take a group.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Obstacle {
+    /// It has its own copy of this volume.
+    Copy(String),
+    /// It could run the tasks if it had room, or were in contact; the reason.
+    Busy(String),
+    /// It may not run the tasks; the reason.
+    Unsuitable(String),
+}
+
+/// Name of the node that comes closest to taking a group, and its obstacle; `None` if there is no node.
+pub(crate) type Nearest = Option<(String, Obstacle)>;
+
+/// Requirements of a group's services, and what is in use on each node.
+pub(crate) struct Demand<'a> {
+    wants: Vec<Wants>,
+    usage: &'a Usage,
+}
+
+impl Group {
+    /// Returns the group of a volume that has a current copy.
+    pub fn of(world: &World, first: &Arc<SwarmVolume>) -> Self {
+        let mut group = Self::default();
+        let mut open = vec![first.clone()];
+        while let Some(volume) = open.pop() {
+            if holder(&volume) != holder(first) {
+                group.elsewhere.extend(holder(&volume).map(str::to_owned));
+                continue;
+            }
+            if group.volumes.len() > VOLUMES_MAX || group.volumes.contains_key(&volume.name) {
+                continue;
+            }
+            let mut beside = BTreeSet::new();
+            for task in world
+                .tasks_mounting(&volume.name)
+                .filter(|task| task.is_live())
+            {
+                beside.extend(task.volumes.iter().cloned());
+                group.add_service(world.service(&task.service_id));
+                if group.task.is_empty() {
+                    group.task = task.short_name();
+                }
+            }
+            if let Some(service) = owner(world, &volume) {
+                beside.extend(current_volumes(service, volume.slot.max(1)).filter_map(
+                    |(name, mount)| {
+                        // A volume that all slots mount does not belong with those of the first one.
+                        let is_own = names_slot(&mount.source);
+                        (volume.slot != 0 || !is_own || service.replicas() <= 1).then_some(name)
+                    },
+                ));
+                group.add_service(Some(service));
+            }
+            open.extend(beside.iter().filter_map(|name| world.volume(name)).cloned());
+            group.volumes.insert(volume.name.clone(), volume);
+        }
+        group
+    }
+
+    /// Returns the group of a lost volume, which is recovered by itself: beside the other volumes of its
+    /// tasks if these are intact, or have been recovered already.
+    pub fn lost(world: &World, volume: &Arc<SwarmVolume>) -> Self {
+        let mut group = Self::of(world, volume);
+        let intact = group
+            .volumes
+            .values()
+            .filter(|other| other.name != volume.name && loss(world, other).is_none());
+        let beside: Vec<String> = intact
+            .filter_map(|other| holder(other).map(str::to_owned))
+            .collect();
+        group.elsewhere.extend(beside);
+        group.elsewhere.retain(|id| {
+            world
+                .node(id)
+                .is_some_and(|node| node.state() != NodeState::Down)
+        });
+        group.volumes.retain(|name, _| *name == volume.name);
+        group
+    }
+
+    fn add_service(&mut self, service: Option<&Arc<Service>>) {
+        self.services
+            .extend(service.map(|s| (s.id().to_owned(), s.clone())));
+    }
+
+    /// Returns why the volumes cannot be copied to any node; `None` if they can.
+    pub fn immovable(&self) -> Option<String> {
+        if self.volumes.len() > VOLUMES_MAX {
+            return Some(format!(
+                "its tasks mount more than {VOLUMES_MAX} volumes together"
+            ));
+        }
+        self.volumes.values().find_map(|volume| {
+            let name = &volume.name;
+            if volume.current().is_some_and(|copy| copy.missing) {
+                Some(format!("the engine no longer has volume {name}"))
+            } else if volume.removing {
+                Some(format!("volume {name} is being removed"))
+            } else if !volume.options.is_empty() || !matches!(volume.driver.as_str(), "" | "local")
+            {
+                Some(format!("volume {name} has a driver or options of its own"))
+            } else {
+                None
+            }
+        })
+    }
+
+    /// Returns a move of the group, at its first stage.
+    pub fn start(&self, id: String, from: &str, to: &str, now: Nanos) -> VolumeMove {
+        VolumeMove {
+            id,
+            volumes: self.volumes.keys().cloned().collect(),
+            from_node_id: from.to_owned(),
+            to_node_id: to.to_owned(),
+            stage_at_ns: now,
+            task: self.task.clone(),
+            ..VolumeMove::default()
+        }
+    }
+
+    /// Returns the requirements of the services; `wants` gives those of one.
+    pub(in crate::planner) fn wants(
+        &self,
+        wants: impl FnMut(&Arc<Service>) -> Wants,
+    ) -> Vec<Wants> {
+        let mut all: Vec<Wants> = self.services.values().map(wants).collect();
+        let comes_along = |name: &str| self.services.values().any(|s| s.name() == name);
+        for wants in &mut all {
+            wants
+                .rules
+                .retain(|rule| rule.away || !comes_along(&rule.about));
+        }
+        all
+    }
+
+    /// Calls `with` on the group's demand, outside the planner. Costs a pass over all tasks.
+    fn assess<T>(&self, world: &World, now: Nanos, with: impl FnOnce(Demand<'_>) -> T) -> T {
+        let (usage, affinities) = in_use(world, now);
+        let wants = self.wants(|service| {
+            let mut wants = wants_within(world, service, service.template_version);
+            wants.rules = affinities.rules(world, &usage, &wants);
+            wants
+        });
+        with(Demand::new(wants, &usage))
+    }
+
+    /// Returns why the node cannot take the group; `None` if it can.
+    pub fn obstacle_on(&self, world: &World, node: &Node, now: Nanos) -> Option<Obstacle> {
+        self.assess(world, now, |demand| demand.obstacle(self, node))
+    }
+
+    /// Returns the node that suits the group best.
+    pub fn best_node<'a>(&self, world: &'a World, now: Nanos) -> Result<&'a Arc<Node>, Nearest> {
+        self.assess(world, now, |demand| demand.best(world, self, "", ""))
+    }
+}
+
+impl<'a> Demand<'a> {
+    pub(in crate::planner) fn new(wants: Vec<Wants>, usage: &'a Usage) -> Self {
+        Self { wants, usage }
+    }
+
+    fn obstacle(&self, group: &Group, node: &Node) -> Option<Obstacle> {
+        if node.availability() != Availability::Active {
+            return Some(Obstacle::Unsuitable("it is paused or drained".to_owned()));
+        }
+        if node.state() == NodeState::Down {
+            return Some(Obstacle::Unsuitable("it is down".to_owned()));
+        }
+        let refusal = |fit: &dyn Fn(&Wants) -> _| {
+            self.wants.iter().find_map(|wants| {
+                let refused: Result<(), _> = fit(wants);
+                Some(wants.reason(&refused.err()?, false))
+            })
+        };
+        if let Some(why) = refusal(&|wants| wants.suits(node).and_then(|()| wants.may_be_on(node)))
+        {
+            return Some(Obstacle::Unsuitable(why));
+        }
+        if node.state() != NodeState::Ready {
+            return Some(Obstacle::Busy("it is not connected".to_owned()));
+        }
+        if let Some(why) = refusal(&|wants| wants.has_room(node, self.usage.of(node.id()))) {
+            return Some(Obstacle::Busy(why));
+        }
+        let has_copy = |volume: &&Arc<SwarmVolume>| match volume.copy_on(node.id()) {
+            // A current copy is in question only if it is lost.
+            Some(copy) if copy.state() == State::Current => {
+                node.volume(&volume.name).is_some() && !copy.missing
+            }
+            Some(copy) => !matches!(copy.state(), State::Discarded | State::Incoming),
+            None => node.volume(&volume.name).is_some(),
+        };
+        let volume = group.volumes.values().find(has_copy)?;
+        Some(Obstacle::Copy(volume.name.clone()))
+    }
+
+    /// Returns the best node other than `but`, and `shunned` only if there is no other.
+    pub(in crate::planner) fn best<'w>(
+        &self,
+        world: &'w World,
+        group: &Group,
+        but: &str,
+        shunned: &str,
+    ) -> Result<&'w Arc<Node>, Nearest> {
+        // Moves under way count like the tasks that they bring.
+        let mut incoming: BTreeMap<&str, (usize, u32)> = BTreeMap::new();
+        for volume in world.busy_volumes() {
+            if let Some(moving) = volume.active_move() {
+                let (same, all) = incoming.entry(&moving.to_node_id).or_default();
+                *same += usize::from(group.services.contains_key(&volume.service_id));
+                *all += 1;
+            }
+        }
+        let rank = |node: &&Arc<Node>| {
+            let used = self.usage.of(node.id());
+            let (same, all) = incoming.get(node.id()).copied().unwrap_or_default();
+            let of_service = |id: &String| used.live_of.get(&id.as_str().into()).copied();
+            let here: u32 = group.services.keys().filter_map(of_service).sum();
+            (node.id() == shunned, same + here as usize, all + used.live)
+        };
+        let candidates = || {
+            let allowed = |node: &&Arc<Node>| {
+                group.elsewhere.is_empty() || group.elsewhere.contains(node.id())
+            };
+            world
+                .nodes()
+                .filter(|node| node.id() != but)
+                .filter(allowed)
+        };
+        let fitting = candidates().filter(|node| self.obstacle(group, node).is_none());
+        fitting.min_by_key(rank).ok_or_else(|| {
+            let refusing =
+                candidates().filter_map(|node| Some((self.obstacle(group, node)?, node)));
+            let nearest = refusing.min_by(|a, b| a.0.cmp(&b.0));
+            nearest.map(|(obstacle, node)| (name_of(node), obstacle))
+        })
+    }
+}
+
+impl Obstacle {
+    /// Returns what stands in the way on the node, and the advice.
+    pub fn explain(&self, node: &str) -> (String, String) {
+        match self {
+            Self::Copy(volume) => (
+                format!("{node} has another volume {volume}"),
+                format!("if nobody needs that one: skep volume rm {node}/{volume}"),
+            ),
+            Self::Busy(why) | Self::Unsuitable(why) => (
+                format!("its tasks cannot run on {node}: {why}"),
+                "make room on another node, or add one: skep swarm join-token worker".to_owned(),
+            ),
+        }
+    }
+}

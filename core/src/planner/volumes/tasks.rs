@@ -1,0 +1,150 @@
+//! Effects of volumes on the tasks of a slot: which volumes they mount, and when they have to stop or
+//! may stay because of them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::{Service, SwarmVolume, Task, TaskPatch, TaskState};
+
+use super::fence::{fence_after_ns, fenced_until};
+use crate::planner::draft::Draft;
+use crate::planner::slot::{NewTask, counts};
+use crate::planner::{Because, Planner, hold, update};
+use crate::state::service::named_volumes;
+use crate::state::volume::holder;
+use crate::state::volume_move::is_frozen;
+use crate::state::{Nanos, SlotKey, World};
+
+/// Returns the sorted names of the volumes that a task mounts.
+fn mounted(service: &Service, task: &Task) -> Vec<String> {
+    let template = service.template(task.template_version);
+    let spec = template.and_then(|template| template.task.as_ref());
+    let names = named_volumes(service, spec, task.slot).map(|(name, _)| name);
+    names.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Completes a new task: its volumes, and its wait for a predecessor that may still write to them.
+pub(in crate::planner) fn prepare(world: &World, service: &Service, task: &mut Task, now: Nanos) {
+    if !world.knows_volumes() {
+        return;
+    }
+    task.volumes = mounted(service, task);
+    task.fence_after_ns = fence_after_ns(world, service, task);
+    if fenced_until(world, service, task) > now {
+        task.set_desired(TaskState::Ready);
+    }
+}
+
+/// Iterates over the task's volumes whose current copy is on its node.
+fn on_its_node<'a>(world: &'a World, task: &'a Task) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
+    let volumes = world.volumes_of_task(task);
+    volumes.filter(|volume| holder(volume) == Some(&task.node_id))
+}
+
+/// Whether the task's node has the only copy of one of its volumes.
+pub(in crate::planner) fn has_data_on_node(world: &World, task: &Task) -> bool {
+    on_its_node(world, task).next().is_some()
+}
+
+/// Whether the task stays on its node when that is drained, until its data has moved.
+pub(in crate::planner) fn awaits_move(world: &World, task: &Task) -> bool {
+    let is_stranded =
+        |volume: &Arc<SwarmVolume>| volume.r#move.iter().any(|m| m.stage() == Stage::Stranded);
+    has_data_on_node(world, task) && !on_its_node(world, task).any(is_stranded)
+}
+
+/// Whether a task may be placed on a drained or paused node, because its data could not be moved off it.
+pub(in crate::planner) fn may_linger(world: &World, task: &Task) -> bool {
+    let stages = || {
+        world.volumes_of_task(task).filter_map(|volume| {
+            let moving = volume.r#move.as_ref()?;
+            (holder(volume) == Some(&moving.from_node_id)).then_some(moving)
+        })
+    };
+    task.slot != 0
+        && task.job_iteration == 0
+        && stages().all(|moving| moving.stage() != Stage::Stranded)
+        && stages().any(|moving| moving.failures > 0 || moving.stage() == Stage::Blocked)
+}
+
+/// Returns why a task must not run on its node because of its volumes; `None` if it may.
+pub(in crate::planner) fn reason_to_stop(world: &World, task: &Task) -> Option<Because> {
+    if task.node_id.is_empty() {
+        return None;
+    }
+    world.volumes_of_task(task).find_map(|volume| {
+        let is_elsewhere = holder(volume).is_some_and(|id| id != task.node_id);
+        let is_stale = volume
+            .copy_on(&task.node_id)
+            .is_some_and(|c| c.state() != State::Current);
+        if is_elsewhere || (is_stale && task.is_placed()) {
+            Some(Because::NodeUnfit)
+        } else {
+            (is_frozen(volume) && task.is_placed()).then_some(Because::Held)
+        }
+    })
+}
+
+impl Planner {
+    /// Brings a slot's tasks in line with their volumes.
+    pub(in crate::planner) fn follow_volumes(
+        &mut self,
+        draft: &mut Draft,
+        service: &Service,
+        key: &SlotKey,
+    ) {
+        if !draft.world.knows_volumes() {
+            return;
+        }
+        let mut stopped = None;
+        for task in draft.records(key) {
+            self.annotate(draft, service, &task);
+            if task.is_live()
+                && let Some(because) = reason_to_stop(&draft.world, &task)
+            {
+                self.stop(draft, &task, TaskState::Shutdown, because);
+                stopped = Some((task, because));
+            }
+        }
+        let Some((task, because)) = stopped else {
+            return;
+        };
+        // The task did not end by itself, so it gets a successor whatever the restart policy is. Jobs
+        // and global services create theirs anyway.
+        let is_wanted = key.slot != 0
+            && !service.is_job()
+            && counts(service, &task)
+            && hold::until(service, key, draft.now).is_none();
+        if is_wanted && !draft.records(key).iter().any(|task| task.is_live()) {
+            let template = update::template_for_restart(&draft.world, service, &task);
+            let same = template == task.template_version;
+            let new = NewTask {
+                template,
+                desired: TaskState::Ready,
+                start_at_ns: if same { task.start_at_ns } else { 0 },
+                restarts: task.restarts.clone().filter(|_| same).unwrap_or_default(),
+                because,
+            };
+            self.create(draft, service, key, new);
+        }
+    }
+
+    /// Names the volumes of a task from before the state had any, and keeps its fence up to date.
+    fn annotate(&mut self, draft: &mut Draft, service: &Service, task: &Task) {
+        let mut patch = TaskPatch::default();
+        if task.volumes.is_empty() {
+            patch.volumes = mounted(service, task);
+        } else if task.is_live() {
+            let after_ns = fence_after_ns(&draft.world, service, task);
+            patch.fence_after_ns = (after_ns != task.fence_after_ns).then_some(after_ns);
+        }
+        if !patch.volumes.is_empty() || patch.fence_after_ns.is_some() {
+            task.id().clone_into(&mut patch.id);
+            let applied = draft.patch(patch);
+            self.observe(&applied);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Checks the mounts of a service against the volumes that exist, and says what a change means for them.
+
+use std::collections::BTreeMap;
+
+use skep_proto::names::Words;
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Mount, Service, ServiceSpec, SwarmVolume, VolumeKind};
+use skep_proto::volumes::is_shared;
+use skep_proto::{Error, Result};
+
+use crate::planner::volumes::{is_ignored, suits};
+use crate::resolve::node_name;
+use crate::state::World;
+use crate::state::service::{current_volumes, is_singleton, names_slot};
+use crate::state::volume::{holder, loss};
+
+/// Maximum warnings about the volumes of one service.
+const WARNINGS_MAX: usize = 10;
+
+/// Refuses mounts that contradict an existing volume. Returns warnings. `before`: the service as it is,
+/// unless it is new.
+pub(super) fn check(
+    world: &World,
+    before: Option<&Service>,
+    spec: &ServiceSpec,
+) -> Result<Vec<String>> {
+    if !world.knows_volumes() {
+        return Ok(Vec::new());
+    }
+    let service = Service {
+        meta: before.and_then(|service| service.meta.clone()),
+        spec: Some(spec.clone()),
+        ..Service::default()
+    };
+    let slot = u64::from(!spec.is_global());
+    let old: BTreeMap<String, &Mount> = before
+        .into_iter()
+        .flat_map(|s| current_volumes(s, slot))
+        .collect();
+    let was_singleton = before
+        .and_then(|s| s.spec.as_ref())
+        .is_none_or(is_singleton);
+    let mut warnings = Vec::new();
+    for (name, mount) in current_volumes(&service, slot) {
+        let is_new = !old.contains_key(&name);
+        let Some(volume) = world.volume(&name) else {
+            warnings.extend(ambiguous(world, &name, spec, mount).filter(|_| is_new));
+            continue;
+        };
+        let is_same = |old: &&Mount| {
+            (&old.volume_driver, &old.volume_options)
+                == (&mount.volume_driver, &mount.volume_options)
+        };
+        if !old.get(&name).is_some_and(is_same) {
+            check_driver(world, volume, mount)
+                .map_err(|error| error.on(format!("service {}", spec.name)))?;
+        }
+        if !is_singleton(spec) && (was_singleton || is_new) && !names_slot(&mount.source) {
+            warnings.extend(for_several(world, volume, spec, mount, is_new));
+        }
+        warnings.extend(of_place(world, volume, &service, mount, is_new));
+    }
+    warnings.dedup();
+    warnings.truncate(WARNINGS_MAX);
+    Ok(warnings)
+}
+
+/// Fails if the mount asks for another driver or other options than the volume has: engines apply them
+/// only when they create a volume.
+fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()> {
+    let name = &volume.name;
+    let driver = |name: &str| {
+        if name.is_empty() {
+            "local".to_owned()
+        } else {
+            name.to_owned()
+        }
+    };
+    let asks = !mount.volume_driver.is_empty() || !mount.volume_options.is_empty();
+    let is_same = driver(&mount.volume_driver) == driver(&volume.driver)
+        && mount.volume_options == volume.options;
+    // A volume that was created by hand has options that only its node knows, and checks.
+    let is_unknown =
+        volume.kind() == VolumeKind::Shared && !is_shared(&volume.driver, &volume.options);
+    let mut hosts: Vec<&str> = world
+        .nodes_reporting(name)
+        .map(|node| node_name(node))
+        .collect();
+    hosts.extend(volume.current().map(|copy| copy.hostname.as_str()));
+    hosts.sort_unstable();
+    hosts.dedup();
+    if !asks || is_same || is_unknown || volume.service_name.is_empty() || hosts.is_empty() {
+        return Ok(());
+    }
+    let mut keys: Vec<&str> = volume
+        .options
+        .keys()
+        .chain(mount.volume_options.keys())
+        .map(String::as_str)
+        .collect();
+    keys.retain(|key| volume.options.get(*key) != mount.volume_options.get(*key));
+    keys.sort_unstable();
+    keys.dedup();
+    // The values are left out, because they may contain passwords.
+    let what = match keys.is_empty() {
+        true => format!("the driver {}", driver(&volume.driver)),
+        false => format!("other driver options ({})", keys.join(", ")),
+    };
+    let copies: Vec<String> = hosts
+        .iter()
+        .take(WARNINGS_MAX)
+        .map(|host| format!("{host}/{name}"))
+        .collect();
+    Err(Error::precondition(format!(
+        "volume {name} exists with {what}, which cannot be changed"
+    ))
+    .at("task.container.mounts")
+    .hint(format!(
+        "give the volume another name; or remove its services, and then it: skep volume rm {}",
+        copies.join(" ")
+    )))
+}
+
+/// Warns that several nodes have a volume of this name, none of which is known to be the current one.
+fn ambiguous(world: &World, name: &str, spec: &ServiceSpec, mount: &Mount) -> Option<String> {
+    let local = world
+        .nodes_reporting(name)
+        .filter(|node| node.volume(name).is_some_and(|v| !v.shared));
+    let hosts: Vec<&str> = local
+        .take(WARNINGS_MAX)
+        .map(|node| node_name(node))
+        .collect();
+    let is_single =
+        is_singleton(spec) && mount.volume_kind() == VolumeKind::Unspecified && !is_ignored(world);
+    (is_single && hosts.len() > 1).then(|| {
+        format!(
+            "volume {name} exists on several nodes ({}): the one that {} starts on becomes the current \
+             copy, unless a constraint chooses",
+            hosts.join(", "),
+            spec.name
+        )
+    })
+}
+
+/// Says what it means for the volume that several tasks of the service mount it.
+fn for_several(
+    world: &World,
+    volume: &SwarmVolume,
+    spec: &ServiceSpec,
+    mount: &Mount,
+    is_new: bool,
+) -> Option<String> {
+    let (name, service) = (&volume.name, &spec.name);
+    let kind = match mount.volume_kind() {
+        VolumeKind::Unspecified
+            if volume.was_per_node
+                || (is_ignored(world) && volume.kind() == VolumeKind::Single) =>
+        {
+            VolumeKind::PerNode
+        }
+        VolumeKind::Unspecified => volume.kind(),
+        declared => declared,
+    };
+    match kind {
+        VolumeKind::Single => Some(format!(
+            "volume {name} has a single copy{}, so all tasks of {service} run there and share it; for a \
+             copy on each node mount it with volume-kind=per-node, for one per replica name it \
+             {name}-{{{{.Task.Slot}}}}",
+            volume
+                .current()
+                .map_or(String::new(), |copy| format!(", on {}", copy.hostname))
+        )),
+        _ if is_new => None,
+        VolumeKind::PerNode => Some(format!(
+            "volume {name} has a copy on each node: tasks of {service} on other nodes do not see this one's data"
+        )),
+        _ => Some(format!(
+            "volume {name} is shared: the tasks of {service} use it at the same time"
+        )),
+    }
+}
+
+/// Warns of what follows from where the volume's data is.
+fn of_place(
+    world: &World,
+    volume: &SwarmVolume,
+    service: &Service,
+    mount: &Mount,
+    is_new: bool,
+) -> Option<String> {
+    let (name, spec) = (&volume.name, service.spec.as_ref()?);
+    if let Some(loss) = loss(world, volume) {
+        return Some(format!(
+            "{} waits for volume {name}: {loss}; skep explain {name} names the ways on",
+            spec.name
+        ));
+    }
+    if let Some(node) = holder(volume).and_then(|id| world.node(id)) {
+        let is_bound = matches!(
+            mount.volume_kind(),
+            VolumeKind::Unspecified | VolumeKind::Single
+        );
+        return (is_bound && !suits(service, node)).then(|| {
+            format!(
+                "volume {name} is on {}, where {} may not run: it is moved, unless another service \
+                 needs it there",
+                node_name(node),
+                spec.name
+            )
+        });
+    }
+    let mut placed = world.tasks_holding(name).filter(|task| task.is_live());
+    let first = placed
+        .next()
+        .filter(|_| volume.kind() == VolumeKind::PerNode)?;
+    let is_spread = placed.any(|task| task.node_id != first.node_id);
+    let wants_single = match mount.volume_kind() {
+        VolumeKind::Unspecified => {
+            is_new && is_singleton(spec) && !is_ignored(world) && first.service_id != service.id()
+        }
+        declared => declared == VolumeKind::Single && is_spread,
+    };
+    wants_single.then(|| {
+        format!(
+            "volume {name} stays {} while tasks mount it on several nodes, so {} may start on another \
+             copy; volume-kind=single takes effect once they run on one node",
+            VolumeKind::PerNode.word(),
+            spec.name
+        )
+    })
+}

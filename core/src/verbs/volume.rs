@@ -1,0 +1,469 @@
+//! Operators' verbs on volumes: move, recover, abandon, adopt and remove them.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::change_volume::Action;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::{
+    AdoptVolume, ChangeVolume, DiscardVolume, Kind, MoveVolumeRequest, Node, NodeState,
+    SwarmVolume, Task, VolumeBackupFile, VolumeKind,
+};
+use skep_proto::volumes::NAME_BYTES_MAX;
+use skep_proto::{Error, Result};
+
+use super::{Context, Execution, put};
+use crate::planner::volumes::target::{Group, Obstacle};
+use crate::resolve::{self, node_name};
+use crate::state::volume::{
+    change_copies, has_started, holder, is_single, loss, make_current, new_volume, owner, set_copy,
+};
+use crate::state::volume_move::Move;
+use crate::state::{World, check};
+
+/// Maximum length of the id of a move.
+const MOVE_ID_LEN_MAX: usize = 64;
+/// Maximum length of the path of a backup and of its host's name together, in bytes.
+const BACKUP_BYTES_MAX: usize = 4_400;
+
+pub(super) fn change(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
+    let about = |error: Error| match error.object.is_empty() {
+        true => error.on(format!("volume {}", verb.name)),
+        false => error,
+    };
+    run(context, verb).map_err(about)
+}
+
+fn run(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
+    let (world, name) = (context.world, verb.name.as_str());
+    let found = || resolve::volume(world, name);
+    let mut related = Vec::new();
+    let volume = match &verb.action {
+        None => {
+            return Err(Error::invalid(
+                "action",
+                "is missing, or not supported by this version",
+            ));
+        }
+        Some(Action::Move(asked)) => return start_move(context, name, asked),
+        Some(Action::Abandon(_)) => abandoned(context, found()?)?,
+        Some(Action::BeginRecovery(asked)) => {
+            let (volume, node) = recovering(context, found()?, &asked.node)?;
+            related.push(node);
+            volume
+        }
+        Some(Action::UseCopy(asked)) => with_copy(world, found()?, &asked.node)?,
+        Some(Action::Adopt(asked)) => adopted(world, name, asked)?,
+        Some(Action::Discard(asked)) => discarded(context, found()?, asked)?,
+        Some(Action::NoteBackup(backup)) => with_backup(context, found()?, backup)?,
+    };
+    let is_changed = world.volume(name).is_none_or(|before| **before != volume);
+    let changes = is_changed.then(|| put(volume)).into_iter().collect();
+    let mut execution = context.answer(Kind::Volume, name, changes, Vec::new());
+    execution.response.related = related;
+    Ok(execution)
+}
+
+/// Returns a task that uses, or is about to use, the volume on a node that is not down.
+fn user_on<'a>(world: &'a World, name: &str, node_id: &str) -> Option<&'a Arc<Task>> {
+    world
+        .node(node_id)
+        .filter(|node| node.state() != NodeState::Down)?;
+    world
+        .tasks_holding(name)
+        .find(|task| task.node_id == node_id)
+}
+
+/// Fails if a task runs with the current copy, or the volume is being copied.
+fn check_idle(world: &World, volume: &SwarmVolume) -> Result<()> {
+    let name = &volume.name;
+    if !is_single(volume) {
+        return Err(Error::precondition(format!(
+            "volume {name} has no single copy: its tasks may run on any node"
+        ))
+        .hint("skep volume restore replaces the content of one node's copy"));
+    }
+    if volume
+        .active_move()
+        .is_some_and(|moving| moving.stage() < Stage::Starting)
+        && loss(world, volume).is_none()
+    {
+        return Err(being_moved(name));
+    }
+    let Some(copy) = volume.current() else {
+        return Ok(());
+    };
+    let is_up = world
+        .node(&copy.node_id)
+        .is_some_and(|n| n.state() != NodeState::Down);
+    let mut tasks = world.tasks_holding(name);
+    match tasks.find(|task| is_up && task.node_id == copy.node_id && has_started(task)) {
+        Some(task) => Err(Error::precondition(format!(
+            "{} runs on {}, where volume {name} is",
+            task.short_name(),
+            copy.hostname
+        ))
+        .hint(format!(
+            "stop it first: skep service stop {}",
+            task.service_name
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn being_moved(name: &str) -> Error {
+    Error::precondition(format!("volume {name} is being moved")).hint(format!(
+        "wait until that is done; skep explain {name} shows the progress"
+    ))
+}
+
+/// Returns the volume without a current copy, so that its next task starts with an empty one.
+pub(super) fn abandoned(context: &Context<'_>, found: &SwarmVolume) -> Result<SwarmVolume> {
+    check_idle(context.world, found)?;
+    let mut volume = found.clone();
+    if volume.current().is_none() {
+        return Ok(volume);
+    }
+    change_copies(&mut volume, State::Current, State::Outdated);
+    for node in context.world.nodes_reporting(&found.name) {
+        if found.copy_on(node.id()).is_none() {
+            set_copy(&mut volume, node, State::Outdated);
+        }
+    }
+    volume.emptied_at_ns = context.now;
+    Ok(volume)
+}
+
+/// Returns the volume with an incoming copy for a backup, and the id of that copy's node.
+fn recovering(
+    context: &Context<'_>,
+    found: &Arc<SwarmVolume>,
+    reference: &str,
+) -> Result<(SwarmVolume, String)> {
+    let (world, name) = (context.world, &found.name);
+    check_idle(world, found)?;
+    let is_there = |node: &&Arc<Node>| !node.lacks_volume(name);
+    let intact = holder(found).and_then(|id| world.node(id)).filter(is_there);
+    if let Some(node) = intact.filter(|_| loss(world, found).is_none()) {
+        return Err(Error::precondition(format!(
+            "volume {name} is not lost: it is on {}",
+            node_name(node)
+        ))
+        .hint(format!(
+            "to replace its content with a backup: skep volume restore --stop {name} FILE"
+        )));
+    }
+    let group = Group::lost(world, found);
+    let refused = |node: &str, obstacle: &Obstacle| {
+        let (why, hint) = obstacle.explain(node);
+        Error::precondition(format!("cannot recover volume {name}: {why}")).hint(hint)
+    };
+    let begun = found
+        .copy_in(State::Incoming)
+        .and_then(|copy| world.node(&copy.node_id));
+    let begun = begun.filter(|node| group.obstacle_on(world, node, context.now).is_none());
+    let node = if !reference.is_empty() {
+        let node = resolve::node(world, reference)?;
+        if let Some(obstacle) = group.obstacle_on(world, node, context.now) {
+            return Err(refused(node_name(node), &obstacle));
+        }
+        node
+    } else if let Some(node) = begun {
+        node
+    } else {
+        group
+            .best_node(world, context.now)
+            .map_err(|nearest| match nearest {
+                Some((node, obstacle)) => refused(&node, &obstacle),
+                None => Error::precondition(format!(
+                    "cannot recover volume {name}: there is no node for it"
+                )),
+            })?
+    };
+    if found
+        .copy_on(node.id())
+        .is_some_and(|copy| copy.state() == State::Discarded)
+    {
+        return Err(Error::precondition(format!(
+            "an earlier copy on {} is still being deleted",
+            node_name(node)
+        ))
+        .hint("try again in a moment"));
+    }
+    let mut volume = SwarmVolume::clone(found);
+    match volume
+        .copies
+        .iter_mut()
+        .find(|copy| copy.node_id == node.id())
+    {
+        // Keeps tasks off the volume that the restore creates, until that is complete.
+        Some(copy) if copy.state() == State::Current => {
+            copy.missing = true;
+            if copy.id.is_empty() {
+                "lost".clone_into(&mut copy.id);
+            }
+        }
+        _ => set_copy(&mut volume, node, State::Incoming),
+    }
+    Ok((volume, node.id().to_owned()))
+}
+
+/// Returns the volume with the node's copy as the current one.
+fn with_copy(world: &World, found: &SwarmVolume, reference: &str) -> Result<SwarmVolume> {
+    let node = resolve::node(world, reference)?;
+    let (name, host) = (&found.name, node_name(node));
+    let copy = found.copy_on(node.id());
+    let mut volume = found.clone();
+    if copy.is_some_and(|copy| copy.state() == State::Current && !copy.missing) {
+        return Ok(volume);
+    }
+    check_idle(world, found)?;
+    let is_usable = match copy {
+        Some(copy) => copy.state() != State::Discarded,
+        None => node.volume(name).is_some(),
+    };
+    if !is_usable {
+        return Err(
+            Error::precondition(format!("{host} has no copy of volume {name}")).hint(format!(
+                "skep volume ls --filter name={name} lists the copies"
+            )),
+        );
+    }
+    if found.active_move().is_some() && copy.is_some_and(|copy| copy.state() == State::Incoming) {
+        return Err(being_moved(name));
+    }
+    make_current(&mut volume, node, State::Outdated);
+    Ok(volume)
+}
+
+/// Returns the volume with the node as its holder, unless it has one.
+fn adopted(world: &World, name: &str, asked: &AdoptVolume) -> Result<SwarmVolume> {
+    let node = resolve::node(world, &asked.node)?;
+    let mut volume = known_or_new(world, name)?;
+    check::text("stack", &asked.stack)?;
+    if asked.stack.len() > NAME_BYTES_MAX {
+        return Err(Error::invalid(
+            "stack",
+            format!("has more than {NAME_BYTES_MAX} bytes"),
+        ));
+    }
+    if volume.stack.is_empty() {
+        volume.stack.clone_from(&asked.stack);
+    }
+    let is_free = match volume.current() {
+        Some(copy) => copy.missing && copy.node_id == node.id(),
+        None => volume
+            .copy_on(node.id())
+            .is_none_or(|copy| copy.state() != State::Discarded),
+    };
+    if is_single(&volume) && is_free && !volume.removing {
+        set_copy(&mut volume, node, State::Current);
+    }
+    Ok(volume)
+}
+
+/// Returns the record of a volume. A new one has a single copy unless its first service needs more.
+fn known_or_new(world: &World, name: &str) -> Result<SwarmVolume> {
+    if let Some(volume) = world.volume(name) {
+        return Ok(SwarmVolume::clone(volume));
+    }
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
+        return Err(Error::invalid("name", "is not a volume name").hint(format!(
+            "volume names have up to {NAME_BYTES_MAX} letters, digits, _ . and -"
+        )));
+    }
+    Ok(SwarmVolume {
+        kind: VolumeKind::Single.into(),
+        ..new_volume(name)
+    })
+}
+
+/// Returns the volume with one copy, or all, marked for deletion.
+fn discarded(
+    context: &Context<'_>,
+    found: &SwarmVolume,
+    asked: &DiscardVolume,
+) -> Result<SwarmVolume> {
+    let (world, name) = (context.world, &found.name);
+    let in_use = |task: &Arc<Task>| {
+        Error::precondition(format!("volume {name} is in use by {}", task.short_name())).hint(
+            format!(
+                "remove the service first: skep service rm {}",
+                task.service_name
+            ),
+        )
+    };
+    let waiting = world.tasks_mounting(name).find(|task| task.is_live());
+    let mut volume = found.clone();
+    if asked.node.is_empty() {
+        if let Some(task) = waiting.filter(|_| !asked.when_unused) {
+            return Err(in_use(task));
+        }
+        volume.removing = true;
+        return Ok(volume);
+    }
+    // Of two nodes with one name, the one that is gone can be reached in no other way.
+    let is_meant = |id: &str, hostname: &str| {
+        id == asked.node || (hostname.eq_ignore_ascii_case(&asked.node) && world.node(id).is_none())
+    };
+    let node_id = match found
+        .copies
+        .iter()
+        .find(|copy| is_meant(&copy.node_id, &copy.hostname))
+    {
+        Some(copy) => copy.node_id.as_str(),
+        None => resolve::node(world, &asked.node)?.id(),
+    };
+    if found
+        .active_move()
+        .is_some_and(|m| m.from_node_id == node_id || m.to_node_id == node_id)
+    {
+        return Err(being_moved(name));
+    }
+    let is_current = holder(found) == Some(node_id);
+    if let Some(task) = user_on(world, name, node_id)
+        .filter(|task| task.is_live())
+        .or(waiting.filter(|_| is_current))
+    {
+        return Err(in_use(task));
+    }
+    if let Some(service) = owner(world, found).filter(|service| is_current && service.is_stopped())
+    {
+        return Err(Error::precondition(format!(
+            "volume {name} belongs to {}, which is stopped",
+            service.name()
+        ))
+        .hint(format!(
+            "remove the service, or give the data up first: skep volume abandon {name}"
+        )));
+    }
+    match world.node(node_id) {
+        Some(node) => set_copy(&mut volume, node, State::Discarded),
+        None => volume.copies.retain(|copy| copy.node_id != node_id),
+    }
+    if is_current {
+        volume.emptied_at_ns = context.now;
+        volume.backup = None;
+    }
+    Ok(volume)
+}
+
+fn with_backup(
+    context: &Context<'_>,
+    found: &SwarmVolume,
+    backup: &VolumeBackupFile,
+) -> Result<SwarmVolume> {
+    check::text("path", &backup.path)?;
+    check::text("host", &backup.host)?;
+    if backup.path.len() + backup.host.len() > BACKUP_BYTES_MAX {
+        return Err(Error::invalid(
+            "path",
+            format!("has more than {BACKUP_BYTES_MAX} bytes"),
+        ));
+    }
+    Ok(SwarmVolume {
+        backup: Some(VolumeBackupFile {
+            at_ns: context.now,
+            // Only files that a manager wrote itself are ever read from it.
+            node_id: String::new(),
+            ..backup.clone()
+        }),
+        ..found.clone()
+    })
+}
+
+/// Starts a move, unless the one with this id has started already.
+fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> Result<Execution> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
+    if !(1..=MOVE_ID_LEN_MAX).contains(&asked.id.len()) || !asked.id.chars().all(is_allowed) {
+        return Err(Error::invalid(
+            "id",
+            "is 1 to 64 letters, digits and hyphens",
+        ));
+    }
+    let mut volume = known_or_new(context.world, name)?;
+    if volume
+        .r#move
+        .as_ref()
+        .is_some_and(|moving| moving.id == asked.id)
+    {
+        return Ok(context.answer(Kind::Volume, name, Vec::new(), Vec::new()));
+    }
+    let from = resolve::node(context.world, &asked.from)?;
+    let to = resolve::node(context.world, &asked.to)?;
+    let (source, target) = (node_name(from), node_name(to));
+    if from.id() == to.id() {
+        return Err(Error::precondition(format!(
+            "volume {name} is on {target} already"
+        )));
+    }
+    if !is_single(&volume) {
+        if let Some(task) = context
+            .world
+            .tasks_mounting(name)
+            .find(|task| task.is_live())
+        {
+            return Err(Error::precondition(format!(
+                "volume {name} has no single copy, and {} mounts it",
+                task.short_name()
+            ))
+            .hint(format!(
+                "to move one node's copy, stop the service first: skep service stop {}",
+                task.service_name
+            )));
+        }
+        // Its next tasks decide what it is afterwards.
+        volume.set_kind(VolumeKind::Single);
+        volume.was_per_node = true;
+    }
+    if volume.current().is_none() && volume.copy_on(from.id()).is_none() {
+        set_copy(&mut volume, from, State::Current);
+    }
+    if holder(&volume) != Some(from.id()) {
+        return Err(Error::precondition(format!(
+            "the copy of volume {name} on {source} is not the current one"
+        ))
+        .hint(format!(
+            "skep volume ls --filter name={name} shows which is"
+        )));
+    }
+    if from.state() != NodeState::Ready {
+        return Err(Error::precondition(format!(
+            "{source}, which has volume {name}, is not connected"
+        ))
+        .hint(format!("skep explain {name} names the ways on")));
+    }
+    let mut world = context.world.clone();
+    world.apply_change(&put(volume), context.now);
+    let group = Group::of(&world, resolve::volume(&world, name)?);
+    if let Some(other) = group.volumes.values().find(|v| v.active_move().is_some()) {
+        return Err(being_moved(&other.name));
+    }
+    if let Some(why) = group.immovable() {
+        return Err(Error::precondition(format!(
+            "volume {name} cannot be moved: {why}"
+        )));
+    }
+    if let Some(obstacle) = group.obstacle_on(&world, to, context.now) {
+        let subject = if group.task.is_empty() {
+            "its service"
+        } else {
+            &group.task
+        };
+        return Err(match &obstacle {
+            Obstacle::Copy(_) => {
+                let (why, hint) = obstacle.explain(target);
+                Error::precondition(why).hint(hint)
+            }
+            Obstacle::Busy(why) | Obstacle::Unsuitable(why) => {
+                Error::precondition(format!("{subject} cannot run on {target}: {why}"))
+                    .hint("nothing was copied")
+            }
+        });
+    }
+    let state = group.start(asked.id.clone(), from.id(), to.id(), context.now);
+    let changes = Move::of(&world, state).changes(&world);
+    Ok(context.answer(Kind::Volume, name, changes, Vec::new()))
+}

@@ -1,0 +1,159 @@
+//! Records what the leader has done with the data of volumes: the steps of a move, and deletions.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::report_volume::Event;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::{Change, NodePatch, ReportVolume, SwarmVolume, Task};
+use skep_proto::{Error, Result};
+
+use super::{Context, Execution, patch_node, put};
+use crate::planner::volumes::target::{Group, Obstacle};
+use crate::resolve::{self, node_name};
+use crate::state::volume::holder;
+use crate::state::volume_move::Move;
+
+pub(super) fn report(context: &Context<'_>, verb: &ReportVolume) -> Result<Execution> {
+    let changes = match verb.event() {
+        Event::Deleted => deleted(context, verb),
+        _ => moved(context, verb)?,
+    };
+    Ok(context.acknowledge(&verb.name, changes, Vec::new()))
+}
+
+/// Forgets a node's copy, also in the node's last report, which would bring it back.
+fn deleted(context: &Context<'_>, verb: &ReportVolume) -> Vec<Change> {
+    let mut changes = Vec::new();
+    let node = context.world.node(&verb.node_id);
+    if let Some(node) = node.filter(|node| node.volume(&verb.name).is_some()) {
+        let mut description = node.description.clone();
+        if let Some(reported) = description.as_mut().and_then(|d| d.volumes.as_mut()) {
+            reported.volumes.retain(|volume| volume.name != verb.name);
+        }
+        changes.push(patch_node(NodePatch {
+            id: verb.node_id.clone(),
+            description,
+            ..NodePatch::default()
+        }));
+    }
+    if let Some(found) = context.world.volume(&verb.name) {
+        let mut volume = SwarmVolume::clone(found);
+        // Earlier tasks on that node no longer tell where data is.
+        if holder(found).is_none_or(|id| id == verb.node_id) {
+            volume.emptied_at_ns = context.now;
+        }
+        if holder(found) == Some(&verb.node_id) {
+            volume.backup = None;
+        }
+        volume.copies.retain(|copy| copy.node_id != verb.node_id);
+        changes.push(put(volume));
+    }
+    changes
+}
+
+fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
+    let (world, now) = (context.world, context.now);
+    let volume = resolve::volume(world, &verb.name)?;
+    let state = volume
+        .active_move()
+        .filter(|m| m.id == verb.move_id && m.stage() < Stage::Starting);
+    let state = state.ok_or_else(|| Error::precondition("the move has ended meanwhile"))?;
+    let source = resolve::node(world, &state.from_node_id)?;
+    let target = resolve::node(world, &state.to_node_id)?;
+    let mut moving = Move::of(world, state.clone());
+    moving.state.bytes = state.bytes.max(verb.bytes);
+    let stays = || format!("the data stays on {}", node_name(source));
+    match (verb.event(), state.stage()) {
+        (Event::Began, Stage::Copying) => {
+            let is_taken = |volume: &SwarmVolume| {
+                volume
+                    .copy_on(target.id())
+                    .is_some_and(|copy| copy.state() != State::Incoming)
+            };
+            if moving.volumes.iter().any(is_taken) {
+                return Err(Error::precondition(format!(
+                    "{} has another copy",
+                    node_name(target)
+                )));
+            }
+            moving.begin_copies(target);
+        }
+        (Event::Copied, Stage::Copying) => {
+            let group = Group::of(world, volume);
+            let is_same = group
+                .volumes
+                .keys()
+                .all(|name| state.volumes.contains(name));
+            if let Some(why) = reason_to_wait(context, &moving, &group) {
+                moving.explain("", why);
+            } else if !is_same {
+                moving.fail("its tasks mount further volumes now", stays(), now);
+            } else if let Some(obstacle @ (Obstacle::Busy(_) | Obstacle::Unsuitable(_))) =
+                group.obstacle_on(world, target, now)
+            {
+                moving.fail(&obstacle.explain(node_name(target)).0, stays(), now);
+            } else {
+                moving.explain("", String::new());
+                moving.state.stopped_at_ns = now;
+                moving.enter(Stage::Stopping, now);
+            }
+        }
+        (Event::Finished, Stage::Finishing) => {
+            if moving.has_copies(source.id(), State::Current)
+                && moving.has_copies(target.id(), State::Incoming)
+            {
+                moving.switch(target, now);
+            } else {
+                moving.fail("a copy was removed meanwhile", stays(), now);
+            }
+        }
+        (Event::Failed, _) => moving.fail(&verb.error, stays(), now),
+        // Progress, or a repetition.
+        _ => {}
+    }
+    Ok(moving.changes(world))
+}
+
+/// Returns why the tasks should not stop for the move yet; `None` if they may.
+fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &Group) -> Option<String> {
+    let world = context.world;
+    let mut tasks = moving
+        .state
+        .volumes
+        .iter()
+        .flat_map(|name| world.tasks_holding(name));
+    if let Some(job) = tasks.find(|task: &&Arc<Task>| task.job_iteration != 0 && task.is_live()) {
+        return Some(format!(
+            "the move waits for the end of {}",
+            job.short_name()
+        ));
+    }
+    for service in group.services.values() {
+        if service.holds.iter().any(|hold| hold.until_ns > context.now) {
+            return Some(format!(
+                "the move waits for a backup or restore of {}",
+                service.name()
+            ));
+        }
+        let is_down = |volume: &&Arc<SwarmVolume>| {
+            let other = volume
+                .active_move()
+                .filter(|other| other.id != moving.state.id);
+            volume.service_id == service.id()
+                && other.is_some_and(|m| {
+                    m.stage() > Stage::Copying && m.volumes.first() == Some(&volume.name)
+                })
+        };
+        let budget = service.spec.as_ref().and_then(|spec| spec.max_unavailable);
+        let down = world.busy_volumes().filter(is_down).count() as u64;
+        if down >= budget.unwrap_or(1).max(1) {
+            return Some(format!(
+                "the move waits for that of another task of {}",
+                service.name()
+            ));
+        }
+    }
+    None
+}
