@@ -176,6 +176,7 @@ impl Manager {
         )
         .recorded(audit);
         tokio::spawn(images.clone().follow_tags(write.clone(), shutdown.clone()));
+        tokio::spawn(control.tend_volumes());
         tokio::spawn(finish_rotations(
             follow.clone(),
             write.clone(),

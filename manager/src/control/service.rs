@@ -90,6 +90,11 @@ impl ControlService {
         }
     }
 
+    /// Moves volumes and deletes discarded copies while this manager leads; ends with the manager.
+    pub(crate) fn tend_volumes(&self) -> impl Future<Output = ()> + use<> {
+        volumes::tend(self.parts.clone())
+    }
+
     /// Returns the gRPC server for a listener: the cluster's, or the host's local one.
     pub fn server(&self) -> ControlServer<Self> {
         ControlServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -545,7 +550,8 @@ impl Control for ControlService {
             call.action,
             &format!("{}/{}", asked.from, asked.name),
         );
-        let moved = volumes::begin_move(&self.parts, world, &call.caller, request.into_inner())?;
+        let moved =
+            volumes::begin_move(&self.parts, world, &call.caller, request.into_inner()).await?;
         Ok(Response::new(until(moved, self.ending(&call), slot)))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use skep_proto::v1::{NetworkReport, NodeDescription};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -59,6 +60,8 @@ pub struct Session {
     pub began: Instant,
     /// Messages waiting to be sent.
     pub mailbox: Mailbox,
+    /// Notified when the description is to be recorded again, because the state can hold more of it.
+    pub(super) redescribe: Notify,
     about: Mutex<(String, Option<NodeDescription>)>,
     networks: Mutex<NetworkState>,
     ending: OnceLock<Ending>,
@@ -72,6 +75,7 @@ impl Session {
             serial,
             began: Instant::now(),
             mailbox: Mailbox::default(),
+            redescribe: Notify::new(),
             about: Mutex::new((addr, description)),
             networks: Mutex::default(),
             ending: OnceLock::new(),

@@ -60,6 +60,8 @@ struct Round {
     root: bool,
     cluster: bool,
     removed: bool,
+    /// Whether the state's level rose.
+    level: bool,
     /// Whether transactions were missed, so that every worker gets a full resync.
     all: bool,
 }
@@ -155,6 +157,9 @@ impl Round {
         self.root |= before.map(trust_digest) != after.map(trust_digest);
         let removed = |c: Option<&Cluster>| c.map_or(0, |c| c.removed_nodes.len());
         self.removed |= removed(before) != removed(after);
+        self.level |= before
+            .zip(after)
+            .is_some_and(|(old, new)| old.level != new.level);
         self.cluster = true;
     }
 
@@ -185,6 +190,11 @@ impl Round {
                 if let Some(role) = renewal_due(&world, &node_id) {
                     session.mailbox.renew(role);
                 }
+            }
+        }
+        if self.level {
+            for (_, session) in reign.roster.sessions() {
+                session.redescribe.notify_one();
             }
         }
         for node_id in &self.roles {

@@ -246,7 +246,16 @@ impl Worker<'_> {
     ) -> Ending {
         let mut pace = Pace::new(DESCRIBE_INTERVAL, DESCRIBE_BURST);
         loop {
-            let message = match inbound.message().await {
+            let received = tokio::select! {
+                received = inbound.message() => received,
+                () = self.session.redescribe.notified() => {
+                    match self.seen(Vec::new()).await {
+                        Ok(_) => continue,
+                        Err(error) => return Ending::Refused(error),
+                    }
+                }
+            };
+            let message = match received {
                 Ok(Some(message)) => message.message,
                 Ok(None) | Err(_) => return Ending::Gone,
             };

@@ -1,7 +1,7 @@
 //! Explanations, dry runs and questions about rights, answered on this manager to spare the leader.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use skep_proto::v1::check_rights_request::Deed;
 use skep_proto::v1::{
@@ -15,12 +15,14 @@ use crate::clock::now_ns;
 use crate::control::call::Call;
 use crate::control::plan::plan;
 use crate::control::prepare::{add_secrets, admit, prepare};
-use crate::control::{check, redact, survey};
+use crate::control::{check, redact, survey, volumes};
 use crate::state::{Seed, World};
 
 /// Maximum writes in one check. A stack has one for each of its services, networks, secrets and
 /// configs.
 const CHECKED_MAX: usize = 10_000;
+/// How long the plan of a drain waits for the sizes of its volumes.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits for one of few places for work that may keep a core busy for a while. `others`: who has
 /// them.
@@ -105,7 +107,10 @@ impl ControlService {
         prepare(&mut write, &call, &world, &self.parts.node_id)?;
         let foresee = self.parts.foresee;
         let plan = move || plan(&world, &write, now_ns(), Seed(rand::random()), foresee);
-        run(place, "plan", plan).await
+        let mut planned = run(place, "plan", plan).await?;
+        let deadline = call.deadline.min(Instant::now() + MEASURE_TIMEOUT);
+        volumes::measure(&self.parts, &mut planned.volumes, deadline).await;
+        Ok(planned)
     }
 
     /// Dry-runs several writes on this manager. Returns only the refusals.

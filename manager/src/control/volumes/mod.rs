@@ -1,12 +1,14 @@
 //! Volumes of all nodes. The nodes are reached over the same connections as containers.
 
-mod arrival;
+mod copy;
 mod direct;
 mod line;
 mod mover;
+mod progress;
+mod removal;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::Stream;
 use futures_util::stream::{self, StreamExt};
@@ -14,18 +16,22 @@ use prost::Message;
 use skep_proto::objects::Identified;
 use skep_proto::transport::Caller;
 use skep_proto::v1::reach::What;
+use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    ListVolumes, Node, NodeState, NodeVolumes, Reach, Reached, Volume, VolumeList, VolumesRequest,
+    ListVolumes, Node, NodeState, NodeVolumes, PlannedVolume, Reach, Reached, Volume, VolumeList,
+    VolumesRequest, WriteRequest,
 };
 use skep_proto::{Code, Error, Result};
 
 use self::line::Line;
-pub(super) use self::mover::begin as begin_move;
+pub(super) use self::mover::run as tend;
+pub(super) use self::progress::begin as begin_move;
+use self::removal::note_deleted;
 use super::parts::Parts;
 use super::reach::{Requests, Responses, what, who, with_names};
 use super::resolve;
 use crate::state::World;
-use skep_core::read::volumes::{VolumeFilter, annotate, own};
+use skep_core::read::volumes::{VolumeFilter, annotate, recorded, removed_holders};
 
 /// Maximum nodes that are asked at a time.
 const AT_ONCE: usize = 64;
@@ -34,6 +40,18 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(12);
 const SIZES_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum size of a node's list, bytes.
 const LIST_BYTES_MAX: usize = 16 << 20;
+
+/// Timeout for a write.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+
+async fn write(parts: &Parts, verb: Verb) -> Result<()> {
+    let request = WriteRequest {
+        verb: Some(verb),
+        ..WriteRequest::default()
+    };
+    let deadline = Instant::now() + WRITE_TIMEOUT;
+    parts.write.write(request, deadline).await.map(|_| ())
+}
 
 /// Lists the volumes of each node, as soon as it has answered.
 pub(super) fn list(
@@ -47,6 +65,19 @@ pub(super) fn list(
         name: asked.name,
         sizes: asked.sizes,
     };
+    let mut removed = Vec::new();
+    if asked.nodes.is_empty() {
+        for (node_id, hostname) in removed_holders(&world) {
+            let mut volumes = recorded(&world, &node_id);
+            volumes.retain(|volume| is_asked(&ask, volume) && filter.fits(volume));
+            removed.extend((!volumes.is_empty()).then(|| NodeVolumes {
+                node_id,
+                hostname,
+                volumes,
+                error: "the node was removed".to_owned(),
+            }));
+        }
+    }
     let parts = parts.clone();
     let answers = stream::iter(nodes).map(move |node| {
         let (parts, world, ask) = (parts.clone(), world.clone(), ask.clone());
@@ -57,16 +88,56 @@ pub(super) fn list(
                 hostname: resolve::node_name(&node).to_owned(),
                 ..NodeVolumes::default()
             };
-            match of_node(&parts, &node, ask).await {
+            match of_node(&parts, &node, ask.clone()).await {
                 Ok(volumes) => answer.volumes = volumes,
                 Err(error) => answer.error = error.message,
             }
+            // Copies that cannot be reached, or that the engine has lost, are listed all the same.
+            let is_unlisted = |volume: &Volume| {
+                let copy = volume
+                    .record
+                    .as_ref()
+                    .and_then(|record| record.copy_on(node.id()));
+                let is_lost =
+                    || copy.is_some_and(|copy| copy.missing) && node.volume(&volume.name).is_none();
+                is_asked(&ask, volume) && (!answer.error.is_empty() || is_lost())
+            };
+            let mut unlisted = recorded(&world, node.id());
+            unlisted.retain(is_unlisted);
+            unlisted.retain(|lost| answer.volumes.iter().all(|volume| volume.name != lost.name));
+            answer.volumes.extend(unlisted);
             annotate(&world, &node, &mut answer.volumes);
             answer.volumes.retain(|volume| filter.fits(volume));
             Ok(answer)
         }
     });
-    Ok(answers.buffer_unordered(AT_ONCE))
+    Ok(answers
+        .buffer_unordered(AT_ONCE)
+        .chain(stream::iter(removed).map(Ok)))
+}
+
+fn is_asked(ask: &ListVolumes, volume: &Volume) -> bool {
+    ask.name.is_empty() || ask.name == volume.name
+}
+
+/// Adds the sizes to the volumes of a drain's plan, as far as their node measures them by `deadline`.
+pub(super) async fn measure(parts: &Parts, planned: &mut [PlannedVolume], deadline: Instant) {
+    let world = parts.follow.world();
+    let sizes = stream::iter(planned).for_each_concurrent(4, |planned| async {
+        let copy = world
+            .volume(&planned.name)
+            .and_then(|volume| volume.current());
+        let Some(node) = copy.and_then(|copy| world.node(&copy.node_id)) else {
+            return;
+        };
+        let ask = ListVolumes {
+            name: planned.name.clone(),
+            sizes: true,
+        };
+        let found = of_node(parts, node, ask).await.unwrap_or_default();
+        planned.size_bytes = found.first().and_then(|volume| volume.size_bytes);
+    });
+    let _ = tokio::time::timeout_at(deadline.into(), sizes).await;
 }
 
 /// Returns the nodes that `references` refer to; without references, all nodes.
@@ -110,7 +181,7 @@ async fn of_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Vol
 
 /// Opens a client's stream to the volumes of a node.
 pub(super) async fn reach(
-    parts: &Parts,
+    parts: &Arc<Parts>,
     world: &World,
     caller: &Caller,
     mut reach: Reach,
@@ -122,24 +193,33 @@ pub(super) async fn reach(
     }
     let node = resolve::node(world, &reach.node)?;
     let name = resolve::node_name(node).to_owned();
-    if let Some(What::RemoveVolume(volume)) = &reach.what
-        && let Some(slot) = own(world, node).get(&volume.name)
-    {
-        let (service, slot) = (&slot.service_name, slot.slot);
-        return Err(Error::precondition(format!(
-            "volume {} on {name} belongs to {service}.{slot}",
-            volume.name
-        ))
-        .on(format!("volume {}", volume.name))
-        .hint(format!(
-            "remove the service, or give the slot up with its data: skep service update \
-             --reset-home {slot} {service}"
-        )));
+    let mut removed = None;
+    match &mut reach.what {
+        Some(What::RemoveVolume(asked)) => {
+            removal::check(world, node, asked)?;
+            removed = Some(asked.name.clone());
+        }
+        Some(What::WriteVolume(asked))
+            if world
+                .volume(&asked.name)
+                .is_some_and(|v| v.active_move().is_some()) =>
+        {
+            let name = &asked.name;
+            return Err(
+                Error::precondition(format!("volume {name} is being moved")).hint(format!(
+                    "wait until that is done; skep explain {name} shows the progress"
+                )),
+            );
+        }
+        _ => {}
     }
     let (who, what) = (who(caller), what(&reach));
     tracing::info!(who, node = name, what, "the volumes of a node are reached");
     reach.node = node.id().to_owned();
-    let responses = parts.reach.reach(reach, requests, false).await?;
+    let mut responses = parts.reach.reach(reach, requests, false).await?;
+    if let Some(volume) = removed.filter(|_| world.knows_volumes()) {
+        responses = removal::recorded(parts.clone(), volume, node.id().to_owned(), responses);
+    }
     let names = Reached {
         node_id: node.id().to_owned(),
         hostname: name.clone(),

@@ -1,28 +1,51 @@
 //! Copies the volumes of a move: from node to node, or through this manager if they do not reach each
 //! other.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
-use skep_proto::v1::{Node, ReadVolume, RemoveVolume, WriteVolume};
+use skep_proto::v1::{Node, ReadVolume, WriteVolume};
 use skep_proto::{Error, Result};
 
-use super::super::direct::Direct;
-use super::super::line::Line;
-use super::{Mover, POLL_INTERVAL, REMOVE_TIMEOUT};
-use crate::control::resolve;
+use super::direct::Direct;
+use super::line::Line;
+use crate::control::parts::Parts;
 
 /// Maximum time without data from a node: it may read millions of files that are unchanged.
 const SILENCE_MAX: Duration = Duration::from_secs(900);
 /// How long a broken connection is tried again.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Minimum time between two progress messages.
-const TELL_INTERVAL: Duration = Duration::from_millis(250);
+/// Copies volumes from one node to another, in passes that build on each other.
+pub(super) struct Copier<'a> {
+    parts: &'a Parts,
+    /// Id of the move, by which the target recognises its earlier passes.
+    id: String,
+    from: Arc<Node>,
+    to: Arc<Node>,
+    /// Compressed bytes copied.
+    pub sent: AtomicU64,
+    /// Whether the data passes through this manager, because the nodes do not reach each other.
+    carries: AtomicBool,
+}
 
-impl Mover {
+impl<'a> Copier<'a> {
+    pub fn new(parts: &'a Parts, id: &str, from: Arc<Node>, to: Arc<Node>, sent: u64) -> Self {
+        Self {
+            parts,
+            id: id.to_owned(),
+            from,
+            to,
+            sent: AtomicU64::new(sent),
+            carries: AtomicBool::new(false),
+        }
+    }
+
+    /// Makes one pass over each volume. `still`: fails if a container runs with it.
     pub(super) async fn passes(&self, volumes: &[String], still: bool) -> Result<()> {
         for volume in volumes {
             let deadline = Instant::now() + RETRY_TIMEOUT;
@@ -34,7 +57,7 @@ impl Mover {
                 if !again && (!error.is_retryable() || Instant::now() > deadline) {
                     return Err(error);
                 }
-                tokio::time::sleep(POLL_INTERVAL).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
         Ok(())
@@ -54,12 +77,11 @@ impl Mover {
         };
         if !self.carries.load(Ordering::Relaxed) {
             let nodes = [&*self.from, &*self.to];
-            let begun = Direct::begin(&self.parts, nodes, read.clone(), write.clone(), anew).await;
+            let begun = Direct::begin(self.parts, nodes, read.clone(), write.clone(), anew).await;
             if let Some(direct) = begun.map_err(|error| (error, false))? {
                 let had_earlier = direct.had_earlier;
                 let count = |bytes| {
                     self.sent.fetch_add(bytes, Ordering::Relaxed);
-                    self.tell_progress();
                 };
                 let copied = direct.end(SILENCE_MAX, count).await;
                 return copied.map_err(|error| (error, had_earlier));
@@ -78,7 +100,7 @@ impl Mover {
         anew: bool,
     ) -> Result<(), (Error, bool)> {
         let first = async {
-            let mut into = Line::open(&self.parts, self.to.id(), What::WriteVolume(write)).await?;
+            let mut into = Line::open(self.parts, self.to.id(), What::WriteVolume(write)).await?;
             let mark = into.from.next(SILENCE_MAX).await?;
             Ok::<_, Error>((into, mark.map(|mark| mark.data).unwrap_or_default()))
         };
@@ -91,8 +113,7 @@ impl Mover {
         let had_earlier = !since.is_empty();
         let read = ReadVolume { since, ..read };
         let carry = async {
-            let mut out = Line::open(&self.parts, self.from.id(), What::ReadVolume(read)).await?;
-            let mut told = Instant::now();
+            let mut out = Line::open(self.parts, self.from.id(), What::ReadVolume(read)).await?;
             while let Some(data) = out.from.next(SILENCE_MAX).await? {
                 // Files that change while they are read are copied again by the next pass.
                 if data.stderr {
@@ -102,10 +123,6 @@ impl Mover {
                 self.sent.fetch_add(length, Ordering::Relaxed);
                 if to.data(data).await.is_err() {
                     break;
-                }
-                if told.elapsed() > TELL_INTERVAL {
-                    told = Instant::now();
-                    self.tell_progress();
                 }
             }
             // Its answer tells whether the data arrived.
@@ -125,49 +142,5 @@ impl Mover {
             },
         };
         done.map_err(|error| (error, had_earlier))
-    }
-
-    /// Removes the old copies, once the old task's container is gone.
-    pub(super) async fn remove_old(&self, volumes: &[String], limit: Duration) -> Result<()> {
-        let removed = self.remove(&self.from, volumes, limit).await;
-        removed.map_err(|error| {
-            let node = resolve::node_name(&self.from);
-            let message = format!(
-                "the volume has moved, but its old copy is still on {node}: {}",
-                error.message
-            );
-            Error { message, ..error }
-        })
-    }
-
-    /// Removes volumes from a node, once no container has them any more.
-    pub(super) async fn remove(
-        &self,
-        node: &Node,
-        volumes: &[String],
-        limit: Duration,
-    ) -> Result<()> {
-        let deadline = Instant::now() + limit;
-        for name in volumes {
-            let remove = || async {
-                let remove = RemoveVolume {
-                    name: name.clone(),
-                    force: true,
-                };
-                let what = What::RemoveVolume(remove);
-                let mut line = Line::open(&self.parts, node.id(), what).await?;
-                while line.from.next(REMOVE_TIMEOUT).await?.is_some() {}
-                Ok::<_, Error>(())
-            };
-            while let Err(error) = remove().await {
-                if Instant::now() > deadline {
-                    let node = resolve::node_name(node);
-                    return Err(Error::precondition(error.message)
-                        .hint(format!("skep volume rm {node}/{name}")));
-                }
-                tokio::time::sleep(POLL_INTERVAL * 5).await;
-            }
-        }
-        Ok(())
     }
 }

@@ -1,0 +1,182 @@
+//! Starts a move for a client, and streams its progress from the replicated state.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::Stream;
+use skep_proto::objects::Identified;
+use skep_proto::transport::Caller;
+use skep_proto::v1::change_volume::Action;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    ChangeVolume, ListVolumes, MoveVolumeRequest, NodeState, VolumeMove, VolumeMoved, volume_moved,
+};
+use skep_proto::{Error, Result};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::mover::work_changed;
+use super::{WRITE_TIMEOUT, of_node, write};
+use crate::control::parts::Parts;
+use crate::control::reach::who;
+use crate::control::resolve;
+use crate::state::World;
+
+/// Maximum time between two messages.
+const TELL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the end of a move waits for the copy that it discarded to be deleted.
+const DELETE_WAIT: Duration = Duration::from_secs(90);
+
+/// Starts a move, or finds the one with this id. It goes on when the caller disconnects.
+pub async fn begin(
+    parts: &Arc<Parts>,
+    world: Arc<World>,
+    caller: &Caller,
+    asked: MoveVolumeRequest,
+) -> Result<impl Stream<Item = Result<VolumeMoved>> + use<>> {
+    let (name, id) = (asked.name.clone(), asked.id.clone());
+    if world.volume(&name).is_none() {
+        let ask = ListVolumes {
+            name: name.clone(),
+            sizes: false,
+        };
+        let found = of_node(parts, resolve::node(&world, &asked.from)?, ask).await?;
+        let volume = found.iter().find(|volume| volume.name == name);
+        let volume = volume.ok_or_else(|| Error::not_found("volume", &name))?;
+        if volume.driver != "local" || !volume.options.is_empty() {
+            let text =
+                format!("volume {name} cannot be moved: it has a driver or options of its own");
+            return Err(Error::precondition(text));
+        }
+    }
+    tracing::info!(
+        who = who(caller),
+        volume = name,
+        to = asked.to,
+        "asked to move a volume"
+    );
+    let change = ChangeVolume {
+        name: name.clone(),
+        action: Some(Action::Move(asked)),
+    };
+    write(parts, Verb::ChangeVolume(change)).await?;
+    parts
+        .follow
+        .fresh_world(Instant::now() + WRITE_TIMEOUT)
+        .await?;
+    let (tell, told) = mpsc::channel(4);
+    let parts = parts.clone();
+    tokio::spawn(async move {
+        let moved = tokio::select! {
+            moved = follow(&parts, &name, &id, &tell) => moved,
+            () = tell.closed() => return,
+            () = parts.shutdown.cancelled() => Err(crate::control::stream::stopping()),
+        };
+        let _ = tell.send(moved).await;
+    });
+    Ok(ReceiverStream::new(told))
+}
+
+fn message(moving: &VolumeMove, stage: volume_moved::Stage) -> VolumeMoved {
+    VolumeMoved {
+        stage: stage.into(),
+        bytes: moving.bytes,
+        task: moving.task.clone(),
+        stopped_ns: moving.downtime_ns,
+    }
+}
+
+/// Sends the progress of a move, and returns its outcome.
+async fn follow(
+    parts: &Parts,
+    name: &str,
+    id: &str,
+    tell: &mpsc::Sender<Result<VolumeMoved>>,
+) -> Result<VolumeMoved> {
+    use volume_moved::Stage as Told;
+    let mut applied = parts.follow.applied();
+    let mut told = Told::Copying;
+    let mut ended: Option<(VolumeMove, Instant)> = None;
+    loop {
+        let world = parts.follow.world();
+        let recorded = world.volume(name).and_then(|volume| volume.r#move.as_ref());
+        let moving = recorded
+            .filter(|moving| moving.id == id)
+            .or(ended.as_ref().map(|(moving, _)| moving));
+        let moving = moving.cloned().ok_or_else(|| {
+            Error::precondition(format!(
+                "the move of volume {name} has ended, and its outcome is no longer known"
+            ))
+            .hint(format!(
+                "skep volume ls --filter name={name} shows where it is"
+            ))
+        })?;
+        let reached = match moving.stage() {
+            Stage::Copying => Told::Copying,
+            Stage::Stopping => Told::Stopping,
+            Stage::Finishing => Told::Finishing,
+            Stage::Starting if !moving.error.is_empty() => return Err(failure(&moving)),
+            Stage::Starting | Stage::Returning | Stage::Done => Told::Starting,
+            Stage::Failed | Stage::Blocked | Stage::Stranded => told,
+        };
+        // Each stage is told, however short it was; without a task, two of them mean nothing.
+        let stages = [
+            Told::Copying,
+            Told::Stopping,
+            Told::Finishing,
+            Told::Starting,
+        ];
+        for stage in stages
+            .into_iter()
+            .filter(|stage| (told..=reached).contains(stage))
+        {
+            let is_of_task = matches!(stage, Told::Stopping | Told::Starting);
+            let is_news = stage > told || stage == reached;
+            if is_news && !(is_of_task && moving.task.is_empty()) {
+                let _ = tell.send(Ok(message(&moving, stage))).await;
+            }
+        }
+        told = reached;
+        if !moving.is_active() {
+            let (_, since) = ended.get_or_insert_with(|| (moving.clone(), Instant::now()));
+            if let Some(outcome) = outcome(&world, &moving, since.elapsed() > DELETE_WAIT) {
+                return outcome;
+            }
+        }
+        drop(world);
+        if let Ok(false) = tokio::time::timeout(TELL_INTERVAL, work_changed(&mut applied)).await {
+            return Err(crate::control::stream::stopping());
+        }
+    }
+}
+
+fn failure(moving: &VolumeMove) -> Error {
+    Error::precondition(&moving.error).hint(&moving.hint)
+}
+
+/// Returns the outcome of a move that has ended; `None` while a copy that it discarded can be expected
+/// to be deleted soon.
+fn outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Result<VolumeMoved>> {
+    let volumes = moving.volumes.iter().filter_map(|name| world.volume(name));
+    let mut discarded = volumes.flat_map(|volume| &volume.copies).filter(|copy| {
+        copy.state() == State::Discarded
+            && [&moving.from_node_id, &moving.to_node_id].contains(&&copy.node_id)
+    });
+    let left = discarded.next().and_then(|copy| world.node(&copy.node_id));
+    if left.is_some_and(|node| node.state() != NodeState::Down) && !is_late {
+        return None;
+    }
+    Some(match (moving.stage(), left) {
+        (Stage::Done, Some(node)) if node.id() == moving.from_node_id && is_late => {
+            let host = resolve::node_name(node);
+            Err(Error::precondition(format!(
+                "the volume has moved, but its old copy is still on {host}"
+            ))
+            .hint("it is deleted as soon as no container holds it"))
+        }
+        (Stage::Done, _) => Ok(message(moving, volume_moved::Stage::Done)),
+        _ => Err(failure(moving)),
+    })
+}
