@@ -1,8 +1,8 @@
 //! An upgrade from the release before this one, host by host, and back: writes and traffic go on,
-//! nothing is lost, and all managers have the same state.
+//! nothing is lost, all managers have the same state, and named volumes are adopted.
 
 use std::collections::BTreeSet;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use skep::backup::Identity;
 use skep_proto::LEVEL;
 
 use crate::lab::{Lab, Said, skep_binary};
-use crate::view::{CONVERGE, Container};
+use crate::view::{CONVERGE, Container, PATIENT};
 use crate::wait::eventually;
 
 const MANAGERS: [usize; 3] = [1, 2, 3];
@@ -37,19 +37,8 @@ fn older() -> Option<String> {
     binary
 }
 
-/// Returns the command that starts a daemon; the older one with the programs in `tests/e2e/older`.
-fn daemon(lab: &Lab, host: usize, binary: &str) -> Command {
-    let mut command = lab.daemon_of(host, binary);
-    if binary != skep_binary() {
-        let own = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/older");
-        let others = std::env::var("PATH").unwrap_or_default();
-        command.env("PATH", format!("{own}:{others}"));
-    }
-    command
-}
-
 fn start(lab: &Lab, host: usize, binary: &str) {
-    Said::of(daemon(lab, host, binary)).expect_ok("a daemon of another version");
+    Said::of(lab.daemon_of(host, binary)).expect_ok("a daemon of another version");
 }
 
 /// Kills the daemons of `hosts`, if there are any, and starts others, all at the same time.
@@ -81,7 +70,7 @@ fn die_early(lab: &Lab, host: usize, binary: &str) {
     };
     let before = written();
     let pid = lab.data(host).with_file_name("daemon.pid");
-    let mut starting = daemon(lab, host, binary);
+    let mut starting = lab.daemon_of(host, binary);
     let mut starting = starting.stderr(Stdio::null()).spawn().unwrap();
     eventually(CONVERGE, "the daemon opens its data", || {
         let now = written();
@@ -228,8 +217,10 @@ impl Busy<'_> {
             let behind = lab.name(next);
             let level = level(lab, host);
             assert!(level.contains(&behind), "{level}");
-            lab.skep(host, &["swarm", "upgrade", "--finish"])
-                .expect_refusal(1, &["not every manager knows this yet", &behind]);
+            for new in [["upgrade", "--finish"], ["update", "--ignore-volumes"]] {
+                lab.skep(host, &["swarm", new[0], new[1]])
+                    .expect_refusal(1, &["not every manager knows this yet", &behind]);
+            }
             host = next;
         }
         eventually(CONVERGE, "nobody is behind", || {
@@ -271,6 +262,44 @@ impl Drop for Over<'_> {
     }
 }
 
+/// Services with data, each with its volume as it is written and as the engine names it.
+const STORES: [(&str, &str, &str); 2] = [
+    ("plain", "data", "data"),
+    ("slotted", "data-{{.Task.Slot}}", "data-1"),
+];
+
+/// Creates the services of [`STORES`], and writes the name of each to its volume. Returns their
+/// containers.
+fn create_stores(lab: &Lab) -> [Container; 2] {
+    STORES.map(|(service, source, _)| {
+        let mount = format!("type=volume,source={source},target=/data");
+        lab.create(service, 1, &[PATIENT, &["--mount", &mount]].concat());
+        let container = lab.all_containers(service).remove(0);
+        let write = format!("echo {service} >/data/marker");
+        lab.docker(container.host, &["exec", &container.id, "sh", "-c", &write]);
+        container
+    })
+}
+
+/// Asserts that the volumes were adopted where their tasks run, without replacing these, and that the
+/// tasks of an update find the data.
+fn keep_their_data(lab: &Lab, containers: &[Container; 2]) {
+    for ((service, _, volume), before) in STORES.into_iter().zip(containers) {
+        let adopted = format!("{volume} {} single current", lab.name(before.host));
+        eventually(CONVERGE, "the volume is adopted", || {
+            let format = "{{.Name}} {{.Node}} {{.Kind}} {{.State}}";
+            let said = lab.skep(1, &["volume", "ls", "--format", format]);
+            let is_listed = said.out.lines().any(|line| line == adopted);
+            is_listed.then_some(()).ok_or(said)
+        });
+        assert_eq!(lab.all_containers(service), std::slice::from_ref(before));
+        lab.ok(1, &["service", "update", "--force", service]);
+        assert_ne!(lab.all_containers(service), std::slice::from_ref(before));
+        let marker = lab.ok(1, &["service", "exec", service, "cat", "/data/marker"]);
+        assert_eq!(marker.trim(), service);
+    }
+}
+
 #[test]
 fn a_swarm_is_upgraded_host_by_host_under_load_and_goes_back() {
     let Some(older) = older() else { return };
@@ -289,7 +318,6 @@ fn a_swarm_is_upgraded_host_by_host_under_load_and_goes_back() {
         ["--secret", "key"],
         ["--replicas-max-per-node", "1"],
         ["--replace-after", "5m"],
-        // The older version knows no other check.
         ["--health-cmd", "wget -q -O /dev/null http://127.0.0.1/"],
         ["--health-interval", "3s"],
     ];
@@ -313,22 +341,24 @@ fn a_swarm_is_upgraded_host_by_host_under_load_and_goes_back() {
     });
     swarm.has_lost_nothing();
 
-    // Once something new is used, the older version does not start, and changes nothing.
+    // Named volumes raise the level by themselves, once every manager knows it.
+    let stores = create_stores(&lab);
+    restart(&lab, &[WORKER], new);
     restart(&lab, &MANAGERS, new);
-    eventually(CONVERGE, "all managers know the newest level", || {
-        let said = lab.skep(1, &["swarm", "upgrade", "--finish"]);
-        (said.code == 0).then_some(()).ok_or(said.to_string())
-    });
     eventually(CONVERGE, "the level has risen on each manager", || {
         let levels = MANAGERS.map(|host| level(&lab, host));
         let newest = format!("State Level: {LEVEL}");
         let is_new = levels.iter().all(|level| *level == newest);
         is_new.then_some(()).ok_or(format!("{levels:?}"))
     });
+    keep_their_data(&lab, &stores);
+    lab.ok(1, &["swarm", "upgrade", "--finish"]);
+
+    // From then on the older version does not start, and changes nothing.
     restart(&lab, &[2], &older);
     eventually(CONVERGE, "the older version says why it waits", || {
         let info = lab.skep(2, &["info"]);
-        let is_said = info.out.contains("needs_newer_skep");
+        let is_said = info.out.contains(&format!("has level {LEVEL}"));
         is_said.then_some(()).ok_or(info)
     });
     lab.ok(1, &["config", "create", "after", &swarm.file]);
