@@ -7,20 +7,22 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags, utimensat};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags, fgetxattr, flistxattr, lgetxattr, llistxattr, lsetxattr, utimensat};
 use rustix::io::Errno;
 use skep_archive::NOTE_BYTES_MAX;
 
 /// Prefix of the records with extended attributes, as GNU tar and others write them.
-const XATTR: &str = "SCHILY.xattr.";
-/// Prefix for values with a line break, in base64, because the archive library cannot read them
-/// otherwise.
-const XATTR_BASE64: &str = "SKEP.xattr.";
-const MTIME: &str = "mtime";
+const XATTR: &[u8] = b"SCHILY.xattr.";
+/// Prefix for attributes with a line break, which the archive library cannot read. The value is in
+/// base64.
+const XATTR_BASE64: &[u8] = b"SKEP.xattr.";
+/// Escapes in the names of attributes. GNU tar knows the first two.
+const ESCAPES: [(u8, &[u8]); 3] = [(b'%', b"%25"), (b'=', b"%3D"), (b'\n', b"%0A")];
+const MTIME: &[u8] = b"mtime";
 /// Size of a file whose data is left out, because an earlier pass of the copy has it.
-const SAME: &str = "SKEP.same";
+const SAME: &[u8] = b"SKEP.same";
 /// Security labels belong to the host, whose engine sets them when a container starts.
-const LABEL: &str = "security.selinux";
+const LABEL: &[u8] = b"security.selinux";
 /// The kernel's limits for the names of a file's attributes, and for a value, bytes.
 const NAMES_BYTES_MAX: usize = 64 << 10;
 const VALUE_BYTES_MAX: usize = 64 << 10;
@@ -29,8 +31,49 @@ const VALUE_BYTES_MAX: usize = 64 << 10;
 const OTHERS_BYTES_MAX: u64 = 1 << 10;
 const LENGTH_BYTES_MAX: usize = 16;
 
-/// Records for an archive.
-pub type Records = Vec<(String, Vec<u8>)>;
+/// Keys and values of an archive's records.
+pub type Records = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// Encodes a record of the tar format, which begins with its own length.
+pub fn encode(key: &[u8], value: &[u8]) -> Vec<u8> {
+    let rest = [b" ", key, b"=", value, b"\n"].concat();
+    let mut length = rest.len();
+    while length != rest.len() + length.to_string().len() {
+        length = rest.len() + length.to_string().len();
+    }
+    [length.to_string().into_bytes(), rest].concat()
+}
+
+/// Returns the byte that an escape at the start of `text` stands for, and the text after it.
+fn strip_escape(text: &[u8]) -> Option<(u8, &[u8])> {
+    let mut escapes = ESCAPES.iter();
+    escapes.find_map(|(byte, escape)| Some((*byte, text.strip_prefix(*escape)?)))
+}
+
+/// Escapes the name of an attribute. A `%` that cannot be mistaken for an escape stays, so that
+/// versions without escapes still read such a name.
+fn escape(mut name: &[u8]) -> Vec<u8> {
+    let mut escaped = Vec::new();
+    while let Some((first, rest)) = name.split_first() {
+        let is_plain = *first == b'%' && strip_escape(name).is_none();
+        match ESCAPES.iter().find(|(byte, _)| byte == first && !is_plain) {
+            Some((_, escape)) => escaped.extend_from_slice(escape),
+            None => escaped.push(*first),
+        }
+        name = rest;
+    }
+    escaped
+}
+
+fn unescape(mut text: &[u8]) -> Vec<u8> {
+    let mut name = Vec::new();
+    while let Some((first, rest)) = text.split_first() {
+        let (byte, rest) = strip_escape(text).unwrap_or((*first, rest));
+        name.push(byte);
+        text = rest;
+    }
+    name
+}
 
 /// Returns the record of a time that has more than whole seconds.
 pub fn time(meta: &Metadata) -> Records {
@@ -42,7 +85,7 @@ pub fn time(meta: &Metadata) -> Records {
 }
 
 /// Returns the record of a file whose data is left out.
-pub fn same(meta: &Metadata) -> (String, Vec<u8>) {
+pub fn same(meta: &Metadata) -> (Vec<u8>, Vec<u8>) {
     (SAME.to_owned(), meta.size().to_string().into())
 }
 
@@ -65,7 +108,26 @@ impl Default for Reader {
 impl Reader {
     /// Returns the records of a file's or folder's extended attributes.
     pub fn records(&mut self, file: &File) -> io::Result<Records> {
-        let length = match rustix::fs::flistxattr(file, self.names.as_mut_slice()) {
+        self.read(
+            |names| flistxattr(file, names),
+            |name, value| fgetxattr(file, name, value),
+        )
+    }
+
+    /// Returns the records of a link, pipe or device, which must not be opened.
+    pub fn records_at(&mut self, path: &Path) -> io::Result<Records> {
+        self.read(
+            |names| llistxattr(path, names),
+            |name, value| lgetxattr(path, name, value),
+        )
+    }
+
+    fn read(
+        &mut self,
+        list: impl Fn(&mut [u8]) -> Result<usize, Errno>,
+        get: impl Fn(&[u8], &mut [u8]) -> Result<usize, Errno>,
+    ) -> io::Result<Records> {
+        let length = match list(&mut self.names) {
             Ok(length) => length,
             // The file system has no such attributes.
             Err(Errno::OPNOTSUPP) => 0,
@@ -75,22 +137,20 @@ impl Reader {
         let mut room = NOTE_BYTES_MAX - OTHERS_BYTES_MAX;
         let names = self.names.get(..length).unwrap_or_default();
         for name in names.split(|byte| *byte == 0) {
-            let Ok(name) = std::str::from_utf8(name) else {
-                continue;
-            };
             if name.is_empty() || name == LABEL {
                 continue;
             }
-            let value = match rustix::fs::fgetxattr(file, name, self.value.as_mut_slice()) {
+            let value = match get(name, &mut self.value) {
                 Ok(length) => self.value.get(..length).unwrap_or_default(),
                 // Removed since it was listed.
                 Err(Errno::NODATA) => continue,
                 Err(error) => return Err(error.into()),
             };
-            let (key, value) = match value.contains(&b'\n') {
-                true => (format!("{XATTR_BASE64}{name}"), BASE64.encode(value).into()),
-                false => (format!("{XATTR}{name}"), value.to_vec()),
+            let (prefix, value) = match name.contains(&b'\n') || value.contains(&b'\n') {
+                true => (XATTR_BASE64, BASE64.encode(value).into()),
+                false => (XATTR, value.to_vec()),
             };
+            let key = [prefix, &escape(name)].concat();
             let size = u64::try_from(LENGTH_BYTES_MAX + key.len() + value.len());
             room = size
                 .ok()
@@ -118,8 +178,12 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    /// Reads the attributes of an archive's entry.
-    pub fn of(entry: &mut tar::Entry<'_, impl io::Read>) -> io::Result<Self> {
+    /// Reads the attributes of an archive's entry. `escaped`: whether the archive escapes names.
+    pub fn of(entry: &mut tar::Entry<'_, impl io::Read>, escaped: bool) -> io::Result<Self> {
+        let name_of = |text: &[u8]| match escaped {
+            true => unescape(text),
+            false => text.to_vec(),
+        };
         let header = entry.header();
         let id = |id: u64| u32::try_from(id).map_err(io::Error::other);
         let mut found = Self {
@@ -130,14 +194,13 @@ impl Attributes {
             ..Self::default()
         };
         for record in entry.pax_extensions()?.into_iter().flatten().flatten() {
-            let Ok(key) = record.key() else { continue };
-            let value = record.value_bytes();
+            let (key, value) = (record.key_bytes(), record.value_bytes());
             let text = || std::str::from_utf8(value).unwrap_or_default();
             if let Some(name) = key.strip_prefix(XATTR) {
-                found.xattrs.push((name.to_owned(), value.to_vec()));
+                found.xattrs.push((name_of(name), value.to_vec()));
             } else if let Some(name) = key.strip_prefix(XATTR_BASE64) {
                 let value = BASE64.decode(value).map_err(io::Error::other)?;
-                found.xattrs.push((name.to_owned(), value));
+                found.xattrs.push((name_of(name), value));
             } else if key == MTIME {
                 let (seconds, nanos) = text().split_once('.').unwrap_or((text(), "0"));
                 let number = |text: &str| text.parse().map_err(io::Error::other);
@@ -164,9 +227,9 @@ impl Attributes {
             std::fs::set_permissions(path, Permissions::from_mode(self.mode))?;
         }
         for (name, value) in &self.xattrs {
-            let set = rustix::fs::lsetxattr(path, name.as_str(), value, XattrFlags::empty());
+            let set = lsetxattr(path, name.as_slice(), value, XattrFlags::empty());
             set.map_err(|error| {
-                let error = io::Error::from(error);
+                let (name, error) = (name.escape_ascii(), io::Error::from(error));
                 io::Error::new(error.kind(), format!("attribute {name}: {error}"))
             })?;
         }

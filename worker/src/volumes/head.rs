@@ -3,9 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 use tar::{Builder, EntryType, Header};
+
+use super::attributes::encode;
 
 /// Key of a comment in the tar format.
 const COMMENT: &str = "comment";
@@ -32,6 +35,12 @@ pub struct Head {
     /// Whether no container ran meanwhile, so that the content may be used from now on.
     #[serde(default)]
     pub still: bool,
+    /// When the archive was begun, in seconds since 1970; 0: unknown.
+    #[serde(default)]
+    pub created: u64,
+    /// Whether the names of extended attributes are escaped. Older versions wrote them as they are.
+    #[serde(default)]
+    pub escaped: bool,
 }
 
 impl Head {
@@ -41,18 +50,20 @@ impl Head {
             version: VERSION,
             name: name.to_owned(),
             labels,
+            created: UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs()),
+            escaped: true,
             ..Self::default()
         }
     }
 
     /// Appends the head to an empty archive.
     pub fn write(&self, archive: &mut Builder<impl Write>) -> io::Result<()> {
-        let record = record(COMMENT, &serde_json::to_string(self)?);
+        let record = encode(COMMENT.as_bytes(), &serde_json::to_vec(self)?);
         let mut header = Header::new_ustar();
         header.set_entry_type(EntryType::XGlobalHeader);
         header.set_mode(0o644);
         header.set_size(u64::try_from(record.len()).unwrap_or(0));
-        archive.append_data(&mut header, "pax_global_header", record.as_bytes())
+        archive.append_data(&mut header, "pax_global_header", record.as_slice())
     }
 
     /// Reads the head from an archive's first entry.
@@ -73,30 +84,5 @@ impl Head {
             return Err("this backup was made by a newer version of Skep: update this one".into());
         }
         Ok(head)
-    }
-}
-
-/// Formats a record of the tar format, which begins with its own length.
-fn record(key: &str, value: &str) -> String {
-    let rest = format!(" {key}={value}\n");
-    let mut length = rest.len();
-    while length != rest.len() + length.to_string().len() {
-        length = rest.len() + length.to_string().len();
-    }
-    format!("{length}{rest}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_record_counts_the_digits_of_its_own_length() {
-        assert_eq!(record("a", "b"), "6 a=b\n");
-        for size in [1, 90, 91, 92, 93, 94, 989, 990, 991, 992] {
-            let record = record("comment", &"x".repeat(size));
-            let length: usize = record.split(' ').next().unwrap().parse().unwrap();
-            assert_eq!(length, record.len());
-        }
     }
 }

@@ -22,8 +22,8 @@ use super::head::Head;
 use super::mark::Mark;
 use super::place::NEW;
 
-/// Maximum length of a link's target within a header, bytes.
-const TARGET_BYTES_MAX: usize = 100;
+/// Name of the entries that hold a long name or target, as GNU tar writes it.
+const LONG_NAME: &[u8] = b"././@LongLink";
 /// The kernel's limit for a path, with a zero at its end, bytes.
 const PATH_BYTES_MAX: usize = 4096;
 
@@ -182,15 +182,10 @@ impl<W: Write> Pack<W> {
         if !meta.is_file() {
             return Err(Errno::ENOENT.into());
         }
-        let mut header = header(&meta, EntryType::Regular);
-        if meta.nlink() > 1 {
-            let key = (meta.dev(), meta.ino());
-            if let Some(first) = self.first.get(&key).cloned() {
-                header.set_entry_type(EntryType::Link);
-                return self.link(header, path, first.as_os_str(), attributes::time(&meta));
-            }
-            self.first.insert(key, path.to_owned());
+        if self.hard_link(path, &meta)? {
+            return Ok(());
         }
+        let mut header = header(&meta, EntryType::Regular);
         let mut records = self.reader.records(&file)?;
         records.extend(attributes::time(&meta));
         let is_same = |since: &Mark| since.has(&meta) && meta.nlink() == 1 && meta.size() > 0;
@@ -208,16 +203,28 @@ impl<W: Write> Pack<W> {
         Ok(())
     }
 
+    /// Writes a hard link if the file is in the archive already. Otherwise returns false, and the
+    /// caller has to write the file, because later links refer to it.
+    fn hard_link(&mut self, path: &Path, meta: &Metadata) -> io::Result<bool> {
+        if meta.nlink() < 2 {
+            return Ok(false);
+        }
+        let key = (meta.dev(), meta.ino());
+        let Some(first) = self.first.get(&key).cloned() else {
+            self.first.insert(key, path.to_owned());
+            return Ok(false);
+        };
+        let header = header(meta, EntryType::Link);
+        self.link(header, path, &first, attributes::time(meta))?;
+        Ok(true)
+    }
+
     /// Writes what has no data: links, pipes and devices.
     fn other(&mut self, at: &Path, path: &Path, meta: &Metadata) -> io::Result<()> {
         let kind = meta.file_type();
-        let records = attributes::time(meta);
-        if kind.is_symlink() {
-            let target = fs::read_link(at)?;
-            let header = header(meta, EntryType::Symlink);
-            return self.link(header, path, target.as_os_str(), records);
-        }
-        let entry = if kind.is_fifo() {
+        let entry = if kind.is_symlink() {
+            EntryType::Symlink
+        } else if kind.is_fifo() {
             EntryType::Fifo
         } else if kind.is_char_device() {
             EntryType::Char
@@ -227,7 +234,16 @@ impl<W: Write> Pack<W> {
             // A socket belongs to the process that listens on it, which makes it again.
             return Ok(());
         };
+        let mut records = self.reader.records_at(at)?;
+        records.extend(attributes::time(meta));
+        let target = kind.is_symlink().then(|| fs::read_link(at)).transpose()?;
+        if self.hard_link(path, meta)? {
+            return Ok(());
+        }
         let mut header = header(meta, entry);
+        if let Some(target) = target {
+            return self.link(header, path, &target, records);
+        }
         header.set_device_major(rustix::fs::major(meta.rdev()))?;
         header.set_device_minor(rustix::fs::minor(meta.rdev()))?;
         self.append(records, header, path, io::empty())
@@ -237,19 +253,11 @@ impl<W: Write> Pack<W> {
         &mut self,
         mut header: Header,
         path: &Path,
-        target: &OsStr,
+        target: &Path,
         records: Records,
     ) -> io::Result<()> {
-        let target = target.as_bytes();
-        if target.len() <= TARGET_BYTES_MAX {
-            header.set_link_name_literal(target)?;
-        } else {
-            let mut long = Header::new_gnu();
-            long.set_entry_type(EntryType::GNULongLink);
-            long.set_size(u64::try_from(target.len()).unwrap_or(0) + 1);
-            let target = target.chain(io::repeat(0).take(1));
-            self.archive.append_data(&mut long, "@LongLink", target)?;
-        }
+        let field = &mut header.as_old_mut().linkname;
+        self.name(field, target, EntryType::GNULongLink)?;
         self.append(records, header, path, io::empty())
     }
 
@@ -260,8 +268,44 @@ impl<W: Write> Pack<W> {
         path: &Path,
         data: impl Read,
     ) -> io::Result<()> {
-        let records = records.iter().map(|(key, value)| (&**key, &**value));
-        self.archive.append_pax_extensions(records)?;
-        self.archive.append_data(&mut header, path, data)
+        if !records.is_empty() {
+            let encoded = records.iter().flat_map(|(k, v)| attributes::encode(k, v));
+            let encoded: Vec<u8> = encoded.collect();
+            self.extension(Header::new_ustar(), EntryType::XHeader, &encoded)?;
+        }
+        self.name(&mut header.as_old_mut().name, path, EntryType::GNULongName)?;
+        header.set_cksum();
+        self.archive.append(&header, data)
+    }
+
+    /// Puts a path into a header's field, and into an entry of the kind `long` if it does not fit.
+    /// The archive library refuses long paths that are not UTF-8.
+    fn name(&mut self, field: &mut [u8], path: &Path, long: EntryType) -> io::Result<()> {
+        let bytes = path.as_os_str().as_bytes();
+        fill(field, bytes);
+        if bytes.len() <= field.len() {
+            return Ok(());
+        }
+        let mut header = Header::new_gnu();
+        fill(&mut header.as_old_mut().name, LONG_NAME);
+        self.extension(header, long, &[bytes, b"\0"].concat())
+    }
+
+    /// Writes an entry that describes the next one.
+    fn extension(&mut self, mut header: Header, kind: EntryType, data: &[u8]) -> io::Result<()> {
+        header.set_entry_type(kind);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_size(u64::try_from(data.len()).unwrap_or(0));
+        header.set_cksum();
+        self.archive.append(&header, data)
+    }
+}
+
+/// Copies as much of `bytes` as fits into a header's field.
+fn fill(field: &mut [u8], bytes: &[u8]) {
+    for (to, from) in field.iter_mut().zip(bytes) {
+        *to = *from;
     }
 }

@@ -1,12 +1,14 @@
 //! Volumes as archives and back, with everything that a file has.
 
+mod names;
+
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use rustix::fs::{CWD, FileType, Mode, XattrFlags, lsetxattr, mknodat};
+use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, llistxattr, lsetxattr, mknodat};
 use skep_proto::v1::Volume;
 
 use super::attributes::Reader;
@@ -23,7 +25,9 @@ fn packed(root: &Path, since: Option<Mark>, head: Head) -> Vec<u8> {
 }
 
 fn head() -> Head {
-    Head::new("data", [("tier".to_owned(), "back".to_owned())].into())
+    let mut head = Head::new("data", [("tier".to_owned(), "back".to_owned())].into());
+    head.created = 1_700_000_000;
+    head
 }
 
 fn unpacked(archive: &[u8], into: &Path, base: Option<&Path>) -> Result<Head, String> {
@@ -35,9 +39,9 @@ fn unpacked(archive: &[u8], into: &Path, base: Option<&Path>) -> Result<Head, St
     })
 }
 
-/// Describes each file below `root`: kind and permissions, owner, time, size, extended attributes,
-/// and content.
-fn described(root: &Path) -> BTreeMap<String, String> {
+/// Describes each file below `root`: kind and permissions, owner, time, size, device, extended
+/// attributes, content, and the first of its hard links.
+fn described(root: &Path) -> BTreeMap<PathBuf, String> {
     let (mut found, mut folders) = (BTreeMap::new(), vec![root.to_owned()]);
     let mut add = |path: &Path| {
         let meta = fs::symlink_metadata(path).unwrap();
@@ -51,22 +55,28 @@ fn described(root: &Path) -> BTreeMap<String, String> {
         } else {
             String::new()
         };
-        let attributes = (meta.is_file() || meta.is_dir()).then(|| {
-            Reader::default()
-                .records(&fs::File::open(path).unwrap())
-                .unwrap()
+        let mut list = vec![0; 64 << 10];
+        let length = llistxattr(path, &mut list[..]).unwrap();
+        let names = list[..length].split(|byte| *byte == 0);
+        let attributes = names.filter(|name| !name.is_empty()).map(|name| {
+            let mut value = vec![0; 64 << 10];
+            let length = lgetxattr(path, name, &mut value[..]).unwrap();
+            let value = value[..length].escape_ascii();
+            (name.escape_ascii().to_string(), value.to_string())
         });
+        let attributes: BTreeMap<String, String> = attributes.collect();
         let size = if meta.is_dir() { 0 } else { meta.size() };
         let of = format!(
-            "{:o} {}:{} {}.{} {size} {attributes:?} {content}",
+            "{:o} {}:{} {}.{} {size} {} {attributes:?} {content}",
             meta.mode(),
             meta.uid(),
             meta.gid(),
             meta.mtime(),
-            meta.mtime_nsec()
+            meta.mtime_nsec(),
+            meta.rdev()
         );
-        let name = path.strip_prefix(root).unwrap().display().to_string();
-        found.insert(name, of);
+        let name = path.strip_prefix(root).unwrap().to_owned();
+        found.insert(name, (meta.ino(), of));
         meta.is_dir()
     };
     add(root);
@@ -78,7 +88,12 @@ fn described(root: &Path) -> BTreeMap<String, String> {
             }
         }
     }
-    found
+    let mut first = BTreeMap::new();
+    let with_first = |(path, (inode, of)): (PathBuf, (u64, String))| {
+        let first = first.entry(inode).or_insert_with(|| path.clone());
+        (path, format!("{of} {first:?}"))
+    };
+    found.into_iter().map(with_first).collect()
 }
 
 /// Makes a folder with one of each. Owners and attributes only where the test may set them.

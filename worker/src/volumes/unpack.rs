@@ -46,6 +46,7 @@ pub fn unpack(
         folders: open(&head)?,
         known: PathBuf::new(),
         has_root: false,
+        escaped: head.escaped,
     };
     for entry in entries {
         let mut entry = entry.map_err(|error| broken(&error))?;
@@ -85,6 +86,8 @@ struct Tree {
     /// Parent of the last entry, which is known to be a folder within `into`.
     known: PathBuf,
     has_root: bool,
+    /// See [`Head::escaped`].
+    escaped: bool,
 }
 
 impl Tree {
@@ -128,7 +131,7 @@ impl Tree {
 
     fn entry(&mut self, entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
         let place = self.place(path)?;
-        let attributes = Attributes::of(entry)?;
+        let attributes = Attributes::of(entry, self.escaped)?;
         let kind = entry.header().entry_type();
         match kind {
             EntryType::Directory => {
