@@ -3,6 +3,7 @@
 //! Level-triggered: the state says which backup is owed, and it is owed until one is recorded. A
 //! leader that is lost meanwhile has recorded nothing, so the next one begins anew.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,15 +13,18 @@ use futures_util::stream::BoxStream;
 use skep_core::planner::volume_backups as planner;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{BackupOutcome, BackupPart, BackupSchedule, RecordBackup, WriteRequest};
+use skep_proto::v1::{
+    BackupOutcome, BackupPart, BackupSchedule, BackupStatus, RecordBackup, WriteRequest,
+};
 use skep_proto::{Code, Error, Result};
+use tokio::sync::broadcast::{self, error::RecvError};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::now_ns;
 use crate::control;
 use crate::identity::random_id;
-use crate::seam::{Follow, Write, cluster_changed};
-use crate::state::{Nanos, World, backup};
+use crate::seam::{Follow, Write};
+use crate::state::{Applied, Changed, Nanos, World, backup};
 use crate::volume_backups::{self, VolumeDestination, Written};
 
 /// Time in which a backup has to be complete.
@@ -70,6 +74,7 @@ impl Subject {
 
 /// A backup that is being written.
 struct Begun<'a> {
+    /// Name of its file; for a volume, with the directory.
     name: String,
     /// Its record, without the outcome.
     record: RecordBackup,
@@ -127,7 +132,7 @@ impl Backups {
             }
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                goes_on = cluster_changed(&mut applied) => if !goes_on { return },
+                goes_on = plans_changed(&mut applied) => if !goes_on { return },
                 changed = leadership.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(pause) => {}
             }
@@ -194,10 +199,13 @@ impl Backups {
             Subject::Swarm(destination) => destination,
             Subject::Volumes(destination) => {
                 let due = volume_backups::due(world, now);
-                return Ok(due.map(|(copy, record)| Begun {
-                    name: copy.name.clone(),
+                return Ok(due.map(|(copy, aliases, record)| Begun {
+                    name: Path::new(&copy.schedule.directory)
+                        .join(&copy.name)
+                        .display()
+                        .to_string(),
                     record,
-                    written: destination.write(copy),
+                    written: destination.write_after(copy, aliases),
                 }));
             }
         };
@@ -221,6 +229,27 @@ impl Backups {
                 Ok(Written { bytes, warning })
             }),
         }))
+    }
+}
+
+/// Waits until the swarm's settings change, or a volume's backup is requested. Returns false at the end.
+async fn plans_changed(applied: &mut broadcast::Receiver<Arc<Applied>>) -> bool {
+    let matters = |changed: &Changed| match changed {
+        Changed::Cluster(..) => true,
+        Changed::Service(_, Some(service)) => {
+            let slots = service.volume_backups.iter().flat_map(|of| &of.slots);
+            slots
+                .flat_map(|slot| &slot.status)
+                .any(BackupStatus::is_requested)
+        }
+        _ => false,
+    };
+    loop {
+        match applied.recv().await {
+            Ok(applied) if !applied.changed.iter().any(matters) => {}
+            Ok(_) | Err(RecvError::Lagged(_)) => return true,
+            Err(RecvError::Closed) => return false,
+        }
     }
 }
 

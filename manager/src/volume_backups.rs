@@ -41,10 +41,20 @@ pub trait VolumeDestination: Send + Sync + 'static {
     /// Writes a backup as a whole, or nothing. Gives up if the future is dropped, and lets the tasks
     /// run again.
     fn write(&self, copy: VolumeCopy) -> BoxFuture<'_, Result<Written>>;
+
+    /// Writes a backup whose predecessors may be named otherwise, and count towards those to keep.
+    /// `aliases` are the names that it would have had then.
+    fn write_after(
+        &self,
+        copy: VolumeCopy,
+        _aliases: Vec<String>,
+    ) -> BoxFuture<'_, Result<Written>> {
+        self.write(copy)
+    }
 }
 
-/// Returns the copy that is due, and its record without the outcome.
-pub(crate) fn due(world: &World, now: Nanos) -> Option<(VolumeCopy, RecordBackup)> {
+/// Returns the copy that is due, the aliases of its file, and its record without the outcome.
+pub(crate) fn due(world: &World, now: Nanos) -> Option<(VolumeCopy, Vec<String>, RecordBackup)> {
     let (_, of) = volume_backups::next(world).filter(|(at, _)| *at <= now)?;
     let cluster = world.cluster()?;
     let mut schedule = cluster.spec.as_ref()?.backup.clone()?;
@@ -56,15 +66,22 @@ pub(crate) fn due(world: &World, now: Nanos) -> Option<(VolumeCopy, RecordBackup
         volume: Some(of.place()),
         ..RecordBackup::default()
     };
+    let mut settings = of.settings.clone();
+    // There is no task to run the commands, and none that writes.
+    if of.is_at_rest(world) {
+        (settings.before, settings.after) = Default::default();
+    }
+    let name = |owner: &String| volume_file_name(cluster.id(), owner, &of.volume, now);
+    let (owner, earlier) = of.series(world);
     let copy = VolumeCopy {
         schedule,
-        name: volume_file_name(cluster.id(), &of.owner(), &of.volume, now),
+        name: name(&owner),
         node_id: of.node.id().to_owned(),
         service_id: of.service.id().to_owned(),
-        settings: of.settings.clone(),
-        volume: of.volume,
+        settings,
+        volume: of.volume.clone(),
     };
-    Some((copy, record))
+    Some((copy, earlier.iter().map(name).collect(), record))
 }
 
 #[cfg(test)]
@@ -116,8 +133,9 @@ mod tests {
         task.node_id = NODE.to_owned();
         task.status.get_or_insert_default().state = TaskState::Running.into();
         swarm.put(task);
+        swarm.decide();
         assert_eq!(due(&swarm.world, swarm.now), None);
-        let (copy, record) = due(&swarm.world, swarm.now + 3_600_000_000_000).unwrap();
+        let (copy, _, record) = due(&swarm.world, swarm.now + 3_600_000_000_000).unwrap();
         assert_eq!(
             (copy.node_id.as_str(), copy.volume.as_str()),
             (NODE, "data-1")

@@ -9,13 +9,15 @@
 use prost::Message;
 
 use crate::names::Words;
-use crate::v1::{BackupEnd, BackupEntry, BackupHead, Kind, Object, backup_entry};
+use crate::v1::{BackupEnd, BackupEntry, BackupHead, BackupStatus, Kind, Object, backup_entry};
 use crate::{Error, Result};
 
 /// Newest format that this version of Skep reads.
 pub const FORMAT: u32 = crate::LEVEL;
 /// Beginning of every backup's content.
 pub const MARK: &[u8] = b"skep backup ";
+/// `Problem.about` if a manager cannot write to the destination of scheduled backups.
+pub const DESTINATION_PROBLEM: &str = "destination of backups";
 
 /// Maximum length of a backup's first line, bytes.
 const LINE_BYTES_MAX: usize = 128;
@@ -57,6 +59,18 @@ fn entry(kind: String, entry: backup_entry::Entry) -> Vec<u8> {
         entry: Some(entry),
     }
     .encode_length_delimited_to_vec()
+}
+
+impl BackupStatus {
+    /// Makes a backup due now, at an operator's request.
+    pub fn request(&mut self, now_ns: i64) {
+        (self.due_at_ns, self.retry_at_ns) = (now_ns, now_ns);
+    }
+
+    /// Whether a backup was requested and has no outcome yet. Only then are the two times the same.
+    pub fn is_requested(&self) -> bool {
+        self.due_at_ns != 0 && self.due_at_ns == self.retry_at_ns
+    }
 }
 
 /// Decoded item of a backup.

@@ -7,6 +7,7 @@ mod audit;
 mod backup;
 mod check;
 mod config;
+mod copies;
 mod current;
 mod demotion;
 mod endpoint;

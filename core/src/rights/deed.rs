@@ -245,6 +245,7 @@ pub fn way_in(what: Option<&What>) -> (ContextRole, &'static str, &str) {
         Some(What::ReadBackup(backup)) => (Operator, "volume recover", &backup.volume),
         // Steps of a move, which managers refuse to everybody but each other.
         Some(What::OfferVolume(_) | What::FetchVolume(_)) => (Administrator, "volume move", ""),
+        Some(What::TryBackupDestination(_)) => (Administrator, "swarm update --backup-to", ""),
         Some(What::Usage(_)) => (Viewer, "stats", ""),
         // A way that this version does not know.
         None => (Administrator, "this", ""),

@@ -77,6 +77,8 @@ const WAYS: &[(&str, [bool; 4])] = &[
     ("remove_volume", [NO, NO, YES, YES]),
     ("read_volume",   [NO, NO, YES, YES]),
     ("write_volume",  [NO, NO, YES, YES]),
+    ("read_backup",   [NO, NO, YES, YES]),
+    ("try_backup_destination", [NO, NO, NO, YES]),
     // Steps of a move, between managers and nodes.
     ("offer_volume",  [NO, NO, NO,  YES]),
     ("fetch_volume",  [NO, NO, NO,  YES]),

@@ -4,6 +4,8 @@
 //! The due time moves on only when a backup is complete. A time that was missed, a backup that was
 //! interrupted and one that failed are therefore the same: one backup is owed, and makes up for all.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use skep_proto::v1::{BackupOutcome, BackupSchedule, BackupStatus, Cluster};
 use skep_proto::{Error, Result, bech32};
@@ -272,52 +274,51 @@ fn name_of(what: &str, cluster_id: &str, of: &str, at: Nanos) -> String {
 /// same swarm or volume, except the newest, so that `keep` remain with `written`, and what crashes
 /// have left of unfinished ones before these. All other files are somebody else's.
 pub fn obsolete(names: &[String], written: &str, keep: u64) -> Vec<String> {
-    let mut complete: Vec<&String> = names
-        .iter()
-        .filter(|name| name.as_str() != written && is_of_schedule(name, written))
+    obsolete_with(names, written, &[], keep)
+}
+
+/// Does as [`obsolete`] does, for a series of backups whose earlier files may be named like `aliases`.
+pub fn obsolete_with(
+    names: &[String],
+    written: &str,
+    aliases: &[String],
+    keep: u64,
+) -> Vec<String> {
+    let Some((own, now)) = split_time(written) else {
+        return Vec::new();
+    };
+    let aliases = aliases.iter().filter_map(|alias| split_time(alias));
+    let series: BTreeSet<&str> = aliases.map(|(of, _)| of).chain([own]).collect();
+    let time_of = |name| {
+        split_time(name)
+            .filter(|(of, _)| series.contains(of))
+            .map(|(_, time)| time)
+    };
+    let earlier = names.iter().filter(|name| name.as_str() != written);
+    let mut complete: Vec<(&str, &String)> = earlier
+        .filter_map(|name| Some((time_of(name.as_str())?, name)))
         .collect();
     complete.sort_unstable_by(|a, b| b.cmp(a));
     let others = usize::try_from(keep)
         .unwrap_or(usize::MAX)
         .saturating_sub(1);
-    let oldest = match others {
-        0 => written,
-        others => complete
-            .get(..others.min(complete.len()))
-            .and_then(|kept| kept.last())
-            .map_or(written, |name| name.as_str()),
-    };
-    let is_left_over = |name: &&String| {
-        let unfinished = name.strip_prefix('.').and_then(|n| n.strip_suffix(".part"));
-        let whole = unfinished.and_then(|name| name.rsplit_once('.'));
-        whole.is_some_and(|(whole, _)| is_of_schedule(whole, written) && whole < oldest)
-    };
-    let parts = names.iter().filter(is_left_over);
-    complete
-        .into_iter()
-        .skip(others)
-        .chain(parts)
-        .cloned()
-        .collect()
+    let removed = complete.split_off(others.min(complete.len()));
+    let oldest = complete.last().map_or(now, |(time, _)| time);
+    let parts = names.iter().filter_map(|name| {
+        let unfinished = name.strip_prefix('.')?.strip_suffix(".part")?;
+        (time_of(unfinished.rsplit_once('.')?.0)? < oldest).then_some(name)
+    });
+    let removed = removed.into_iter().map(|(_, name)| name);
+    removed.chain(parts).cloned().collect()
 }
 
-/// Whether a file's name differs from that of `written` in its time only.
-fn is_of_schedule(name: &str, written: &str) -> bool {
-    let parts = |name: &str| {
-        let (of, time) = name.strip_suffix(NAME_END)?.rsplit_once('-')?;
-        Some((of.to_owned(), time.to_owned()))
-    };
-    let is_time = |time: &str| {
-        let shape: String = time
-            .chars()
-            .map(|c| if c.is_ascii_digit() { '0' } else { c })
-            .collect();
-        shape == "00000000T000000Z"
-    };
-    match (parts(name), parts(written)) {
-        (Some((of, time)), Some((own, _))) => of == own && is_time(&time),
-        _ => false,
-    }
+/// Splits the name of a backup's file into what it is of, and its time.
+fn split_time(name: &str) -> Option<(&str, &str)> {
+    let (of, time) = name.strip_suffix(NAME_END)?.rsplit_once('-')?;
+    let shape = time
+        .chars()
+        .map(|c| if c.is_ascii_digit() { '0' } else { c });
+    shape.eq("00000000T000000Z".chars()).then_some((of, time))
 }
 
 #[cfg(test)]

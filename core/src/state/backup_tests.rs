@@ -221,3 +221,20 @@ fn a_schedule_is_stored_with_its_defaults() {
     let stored = crate::state::cluster::canonical(&spec);
     assert_eq!(crate::state::cluster::canonical(&stored), stored);
 }
+
+#[test]
+fn files_under_earlier_names_count_towards_those_to_keep() {
+    let name =
+        |owner: &str, day: i64| volume_file_name("c1", owner, "data", day * 86_400 * SECOND_NS);
+    let names = [
+        name("zeta-db", 1),
+        name("other-db", 2),
+        name("alpha-db", 3),
+        name("db", 4),
+        name("db", 5),
+    ];
+    let aliases = [name("alpha-db", 5), name("zeta-db", 5)];
+    let removed = |keep| obsolete_with(&names, &name("db", 5), &aliases, keep);
+    assert_eq!(removed(3), [name("zeta-db", 1)]);
+    assert_eq!(removed(2), [name("alpha-db", 3), name("zeta-db", 1)]);
+}

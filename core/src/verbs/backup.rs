@@ -1,10 +1,13 @@
-//! Records the outcome of a scheduled backup, of the swarm or of a volume.
+//! Scheduled backups, of the swarm or of a volume: makes one due now, and records the outcome.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{BackupOutcome, RecordBackup, Service, SlotVolume};
+use skep_proto::v1::{
+    BackupOutcome, BackupStatus, Kind, RecordBackup, RunBackup, Service, SlotVolume, SwarmVolume,
+    VolumeBackup, VolumeBackupFile,
+};
 use skep_proto::{Error, Result};
 
 use super::cluster::founded;
@@ -16,6 +19,29 @@ use crate::state::{Nanos, backup};
 /// Minimum pause after a failed backup for which tasks stop, because each try costs a standstill.
 const RETRY_STOPPED_NS_MIN: Nanos = 600_000_000_000;
 
+/// Makes a backup due now. The response has the swarm, or the service whose schedule it is.
+pub(super) fn run(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> {
+    let found = founded(context)?;
+    if backup::schedule(found).is_none() {
+        return Err(Error::precondition("the swarm has no scheduled backups")
+            .hint(format!("set them up: {}", volume_backups::REMEDY)));
+    }
+    if verb.volume.is_empty() {
+        let mut next = Arc::unwrap_or_clone(found.clone());
+        next.backup.get_or_insert_default().request(context.now);
+        return Ok(context.answer(Kind::Cluster, found.id(), vec![put(next)], Vec::new()));
+    }
+    let (service, places) = volume_backups::requested(context.world, &verb.volume)?;
+    let mut next = Service::clone(service);
+    for place in &places {
+        if let Some((_, status)) = status_of(&mut next, place) {
+            status.request(context.now);
+        }
+    }
+    Ok(context.answer(Kind::Service, service.id(), vec![put(next)], Vec::new()))
+}
+
+/// Records an outcome. That of a volume names its file with the directory, if it is in one.
 pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execution> {
     let found = founded(context)?;
     let outcome = verb
@@ -31,6 +57,12 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execu
         ..outcome
     };
     if let Some(volume) = &verb.volume {
+        let noted = noted(context, verb, volume, &outcome);
+        let name = outcome.name.rsplit('/').next().unwrap_or_default();
+        let outcome = BackupOutcome {
+            name: name.to_owned(),
+            ..outcome
+        };
         let mut services = BTreeMap::new();
         for one in volume_backups::sharers(context.world, volume) {
             if let Some(found) = context.world.service(&one.service_id) {
@@ -44,7 +76,8 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execu
             let found = context.world.service(service.id());
             found.is_some_and(|found| **found != *service)
         };
-        let changes = services.into_values().filter(is_new).map(put).collect();
+        let changes = services.into_values().filter(is_new).map(put);
+        let changes = changes.chain(noted.map(put)).collect();
         return Ok(context.acknowledge(&volume.service_id, changes, Vec::new()));
     }
     let mut next = Arc::unwrap_or_clone(found.clone());
@@ -57,6 +90,45 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execu
     Ok(context.acknowledge(found.id(), changes, Vec::new()))
 }
 
+/// Returns the volume's record with a complete backup as its newest; `None` if nothing changes.
+fn noted(
+    context: &Context<'_>,
+    verb: &RecordBackup,
+    place: &SlotVolume,
+    outcome: &BackupOutcome,
+) -> Option<SwarmVolume> {
+    let service = context.world.service(&place.service_id)?;
+    let volume = volume_backups::record_of(context.world, service, place.slot, &place.volume)?;
+    // A time in the future is from a client's wrong clock.
+    let is_newer = |file: &VolumeBackupFile| (outcome.at_ns..=context.now).contains(&file.at_ns);
+    if !outcome.error.is_empty() || volume.backup.as_ref().is_some_and(is_newer) {
+        return None;
+    }
+    Some(SwarmVolume {
+        backup: Some(VolumeBackupFile {
+            at_ns: outcome.at_ns,
+            node_id: verb.node_id.clone(),
+            host: outcome.host.clone(),
+            path: outcome.name.clone(),
+            bytes: outcome.bytes,
+        }),
+        ..SwarmVolume::clone(volume)
+    })
+}
+
+/// Returns the settings and the status of the backups of a slot's volume.
+fn status_of<'a>(
+    service: &'a mut Service,
+    place: &SlotVolume,
+) -> Option<(&'a VolumeBackup, &'a mut BackupStatus)> {
+    service.volume_backups.iter_mut().find_map(|of| {
+        let settings = of.settings.as_ref().filter(|s| s.volume == place.volume)?;
+        let mut slots = of.slots.iter_mut();
+        let slot = slots.find(|s| (s.slot, &s.node_id) == (place.slot, &place.node_id))?;
+        Some((settings, slot.status.get_or_insert_default()))
+    })
+}
+
 /// Records the outcome in the service, unless the slot or its schedule is gone since.
 fn of_volume(
     context: &Context<'_>,
@@ -65,18 +137,9 @@ fn of_volume(
     due_at_ns: Nanos,
     outcome: BackupOutcome,
 ) {
-    let mut all = service.volume_backups.iter_mut().filter_map(|of| {
-        let settings = of.settings.clone()?;
-        (settings.volume == volume.volume).then_some((settings, &mut of.slots))
-    });
-    let Some((settings, slots)) = all.next() else {
+    let Some((settings, status)) = status_of(service, volume) else {
         return;
     };
-    let mut slots = slots.iter_mut();
-    let Some(slot) = slots.find(|s| (s.slot, &s.node_id) == (volume.slot, &volume.node_id)) else {
-        return;
-    };
-    let status = slot.status.get_or_insert_default();
     backup::record_in(status, due_at_ns, outcome, context.now, |after| {
         backup::next_due(&settings.cron, &settings.timezone, after)
     });

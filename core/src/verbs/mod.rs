@@ -166,7 +166,7 @@ fn run(context: &Context<'_>, verb: &Verb) -> Result<Execution> {
         Verb::UpdateCluster(verb) => cluster::update(context, verb),
         Verb::InitCluster(verb) => cluster::init(context, verb),
         Verb::RotateRootCa(verb) => cluster::rotate_root_ca(context, verb),
-        Verb::RunBackup(_) => Err(Error::internal("not yet")),
+        Verb::RunBackup(verb) => backup::run(context, verb),
         Verb::RecordContext(verb) => contexts::record(context, verb),
         Verb::RevokeContext(verb) => contexts::revoke(context, verb),
         Verb::RecordBackup(verb) => backup::record(context, verb),

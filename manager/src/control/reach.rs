@@ -187,6 +187,7 @@ pub(super) fn what(reach: &Reach) -> String {
         Some(What::OfferVolume(_)) => "offer a volume to another node".to_owned(),
         Some(What::FetchVolume(_)) => "fetch a volume from another node".to_owned(),
         Some(What::ReadBackup(backup)) => format!("read the backup of volume {}", backup.volume),
+        Some(What::TryBackupDestination(_)) => "try the destination of backups".to_owned(),
         None => "nothing".to_owned(),
     }
 }

@@ -71,6 +71,7 @@ pub struct ControlService {
     plans: Arc<Semaphore>,
     explanations: Arc<Semaphore>,
     backups: Arc<Semaphore>,
+    trials: Arc<volumes::Trials>,
     /// Random number that distinguishes this process's state marks from those of earlier processes.
     drawn: u64,
 }
@@ -86,6 +87,7 @@ impl ControlService {
             plans: Arc::new(Semaphore::new(PLANS_MAX)),
             explanations: Arc::new(Semaphore::new(EXPLANATIONS_MAX)),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            trials: Arc::default(),
             drawn: rand::random(),
         }
     }

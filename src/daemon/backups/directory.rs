@@ -3,15 +3,21 @@
 use std::fs;
 use std::path::Path;
 
-use skep_manager::state::backup::{KEEP_DEFAULT, obsolete};
+use skep_manager::state::backup::{KEEP_DEFAULT, obsolete_with};
 use skep_proto::v1::BackupSchedule;
 use skep_proto::{Error, Result};
 
 use super::Content;
 use crate::backup::Output;
 
-/// Writes a file, then removes those that it replaces. Returns its size.
-pub(super) fn write(schedule: &BackupSchedule, name: &str, content: Content) -> Result<u64> {
+/// Writes a file, then removes those that it replaces, which may be named like `aliases`. Returns its
+/// size.
+pub(super) fn write(
+    schedule: &BackupSchedule,
+    name: &str,
+    aliases: &[String],
+    content: Content,
+) -> Result<u64> {
     let folder = Path::new(&schedule.directory);
     if !folder.is_dir() {
         // Not created, because it may be the mount point of a disk that is missing.
@@ -29,13 +35,13 @@ pub(super) fn write(schedule: &BackupSchedule, name: &str, content: Content) -> 
     let (output, bytes) = content.write(output, |error| Output::failed(&path, error))?;
     output.finish()?;
     let keep = schedule.keep.unwrap_or(KEEP_DEFAULT);
-    if let Err(error) = prune(folder, name, keep) {
+    if let Err(error) = prune(folder, name, aliases, keep) {
         tracing::warn!(%error, folder = %folder.display(), "cannot remove old backups");
     }
     Ok(bytes)
 }
 
-fn prune(folder: &Path, written: &str, keep: u64) -> std::io::Result<()> {
+fn prune(folder: &Path, written: &str, aliases: &[String], keep: u64) -> std::io::Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -45,7 +51,7 @@ fn prune(folder: &Path, written: &str, keep: u64) -> std::io::Result<()> {
             names.push(name);
         }
     }
-    for name in obsolete(&names, written, keep) {
+    for name in obsolete_with(&names, written, aliases, keep) {
         fs::remove_file(folder.join(name))?;
     }
     Ok(())

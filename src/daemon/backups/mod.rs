@@ -39,7 +39,13 @@ impl Default for Scheduled {
 impl Destination for Scheduled {
     fn write(&self, backup: Backup) -> BoxFuture<'_, Result<u64>> {
         let decoder = Some(Decoder::default());
-        self.put(backup.schedule, backup.name, backup.content, decoder)
+        self.put(
+            backup.schedule,
+            backup.name,
+            Vec::new(),
+            backup.content,
+            decoder,
+        )
     }
 }
 
@@ -50,6 +56,7 @@ impl Scheduled {
         &self,
         schedule: BackupSchedule,
         name: String,
+        aliases: Vec<String>,
         parts: BoxStream<'static, Result<BackupPart>>,
         decoder: Option<Decoder>,
     ) -> BoxFuture<'_, Result<u64>> {
@@ -72,7 +79,7 @@ impl Scheduled {
             }
             let written = tokio::task::spawn_blocking(move || {
                 let _place = place;
-                directory::write(&schedule, &name, content)
+                directory::write(&schedule, &name, &aliases, content)
             });
             written
                 .await

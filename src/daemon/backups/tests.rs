@@ -149,7 +149,9 @@ async fn a_volume_that_is_not_read_to_its_end_leaves_no_file() {
             }
         });
         let parts = volumes::parts(begin, pieces);
-        let written = scheduled.put(schedule.clone(), name(1), parts, None).await;
+        let written = scheduled
+            .put(schedule.clone(), name(1), Vec::new(), parts, None)
+            .await;
         assert_eq!(written.is_ok(), is_whole, "{written:?}");
         assert_eq!(names(folder.path()).len(), usize::from(is_whole));
     }
@@ -158,7 +160,7 @@ async fn a_volume_that_is_not_read_to_its_end_leaves_no_file() {
     let (begin, begun) = oneshot::channel();
     let parts = volumes::parts(begin, mpsc::channel(1).1);
     scheduled
-        .put(missing, name(2), parts, None)
+        .put(missing, name(2), Vec::new(), parts, None)
         .await
         .unwrap_err();
     assert!(begun.await.is_err());

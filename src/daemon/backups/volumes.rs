@@ -47,6 +47,14 @@ impl ScheduledVolumes {
 
 impl VolumeDestination for ScheduledVolumes {
     fn write(&self, copy: VolumeCopy) -> BoxFuture<'_, Result<Written>> {
+        self.write_after(copy, Vec::new())
+    }
+
+    fn write_after(
+        &self,
+        copy: VolumeCopy,
+        aliases: Vec<String>,
+    ) -> BoxFuture<'_, Result<Written>> {
         Box::pin(async move {
             let (begin, begun) = oneshot::channel();
             let (out, pieces) = mpsc::channel(PIECES_MAX);
@@ -55,7 +63,9 @@ impl VolumeDestination for ScheduledVolumes {
             let (schedule, name) = (copy.schedule.clone(), copy.name.clone());
             // A Tokio task of its own, which lets the tasks run again if nobody waits any more.
             let mut read = tokio::spawn(read(self.client.clone(), copy, begun, out, stop));
-            let mut write = self.place.put(schedule, name, parts(begin, pieces), None);
+            let mut write = self
+                .place
+                .put(schedule, name, aliases, parts(begin, pieces), None);
             let (written, read) = tokio::select! {
                 written = &mut write => (written, read.await),
                 read = &mut read => {
@@ -126,6 +136,7 @@ async fn read(
         },
         _ => error,
     })?;
+    held.require_current()?;
     let is_plain = held.volume.driver == "local" && held.volume.options.is_empty();
     if copy.settings.stop && !is_plain {
         let text = "the volume is mounted only while a container uses it";
@@ -143,10 +154,13 @@ async fn read(
     let copied = async {
         let begun = care.begin(|text| said.hear(text)).await;
         begun.map_err(|error| said.explain(error))?;
-        tokio::select! {
+        let warning = tokio::select! {
             copied = carry(&client, &copy, &out) => copied,
             lost = care.lost() => Err(lost),
-        }
+        }?;
+        // The copy may have been given up or replaced meanwhile.
+        client.volume(&reference, false).await?.require_current()?;
+        Ok(warning)
     };
     let copied = tokio::select! {
         copied = copied => copied,

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use skep_proto::companions;
 use skep_proto::transport::Credentials;
+use skep_proto::v1::reach::What;
 use skep_proto::v1::{Reach, ReachOrder, TaskState};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -70,7 +71,10 @@ async fn contact<R: Runtime>(
     let older = || "its node runs an older version that cannot do this: update it".to_owned();
     if let Some(reach) = order.reach.clone().filter(|reach| !reach.node.is_empty()) {
         let what = reach.what.ok_or_else(older)?;
-        tracing::info!(?what, "the volumes of this host are reached");
+        // Trials are frequent, and their command may have a password in it.
+        if !matches!(what, What::TryBackupDestination(_)) {
+            tracing::info!(?what, "the volumes of this host are reached");
+        }
         let contact = runtime.volumes(what).await;
         return contact.map_err(|error| error.to_string());
     }

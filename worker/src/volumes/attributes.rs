@@ -7,7 +7,10 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags, fgetxattr, flistxattr, lgetxattr, llistxattr, lsetxattr, utimensat};
+use rustix::fs::{
+    AtFlags, CWD, Timespec, Timestamps, XattrFlags, fgetxattr, flistxattr, lgetxattr, llistxattr,
+    lsetxattr, utimensat,
+};
 use rustix::io::Errno;
 use skep_archive::NOTE_BYTES_MAX;
 

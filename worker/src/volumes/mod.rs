@@ -8,6 +8,7 @@
 //! written while a container that mounts the volume runs.
 
 mod attributes;
+mod backups;
 mod disk;
 pub(crate) mod engine;
 mod extents;
@@ -90,6 +91,8 @@ pub async fn reach(client: &Arc<Client>, peers: Option<&Peers>, what: What) -> R
         }
         What::ReadVolume(asked) => read(client, asked).await,
         What::WriteVolume(asked) => write(client, asked).await,
+        What::ReadBackup(asked) => backups::read(asked).await,
+        What::TryBackupDestination(asked) => Ok(backups::try_destination(asked).await),
         What::OfferVolume(asked) => Ok(peers()?.offer(asked)),
         What::FetchVolume(asked) => fetch::fetch(client, &peers()?.credentials, asked).await,
         _ => Err(RuntimeError::Refused(

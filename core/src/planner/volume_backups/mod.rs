@@ -2,7 +2,8 @@
 //!
 //! Each slot has a status in its service, like that of the swarm's own backups: its due time moves on
 //! only when a backup is complete, so that a missed one and a failed one are made up for. Nothing is
-//! due while the service is stopped, or the swarm has no place for backups.
+//! due while the swarm has no place for backups, nor while the service is stopped or idle, unless an
+//! operator requests a backup.
 
 mod notes;
 #[cfg(test)]
@@ -14,8 +15,10 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::SlotVolume as Place;
 use skep_proto::v1::{
-    BackupStatus, Node, Service, SlotBackup, Task, TaskState, VolumeBackup, VolumeBackupStatus,
+    BackupStatus, Node, Service, SlotBackup, SwarmVolume, Task, TaskState, VolumeBackup,
+    VolumeBackupStatus, VolumeKind,
 };
+use skep_proto::{Error, Result};
 
 use super::Planner;
 use super::draft::Draft;
@@ -24,6 +27,7 @@ use crate::state::backup::{next_due, next_try, schedule};
 use crate::state::service::{SLOT_BACKUPS_MAX, name_on, names_slot};
 use crate::state::{Nanos, SlotKey, World};
 
+pub(crate) use notes::REMEDY;
 pub(super) use notes::{notes, problems};
 pub use notes::{surplus, warning};
 
@@ -56,6 +60,50 @@ impl<'a> SlotVolume<'a> {
         }
     }
 
+    /// Returns the owner in the name of the next file, and those in the names of earlier ones. A volume
+    /// with a single copy has one series of files wherever it is, which older versions named by host.
+    pub fn series(&self, world: &World) -> (String, BTreeSet<String>) {
+        let record = single(world, self.service, self.slot, &self.settings.volume);
+        let by_host = self.slot != 0 && !names_slot(&self.settings.volume);
+        let Some(record) = record.filter(|_| by_host) else {
+            return (self.owner(), BTreeSet::new());
+        };
+        let name = self.service.name();
+        // Names may have hyphens, so that the files of two volumes could be named alike.
+        let others = every(world).filter(|other| other.volume != self.volume);
+        let taken = others.flat_map(|other| {
+            let owners = [other.owner(), other.service.name().to_owned()];
+            owners.map(|owner| format!("{owner}-{}", other.volume))
+        });
+        let taken: BTreeSet<String> = taken.collect();
+        let is_free = |owner: &String| !taken.contains(&format!("{owner}-{}", self.volume));
+        let hosts = world.nodes().map(|node| name_of(node));
+        let hosts = hosts.chain(record.copies.iter().map(|copy| copy.hostname.clone()));
+        let earlier = hosts.map(|host| format!("{host}-{name}")).filter(is_free);
+        let owner = Some(name.to_owned()).filter(is_free);
+        (
+            owner.unwrap_or_else(|| format!("{name}.0")),
+            earlier.collect(),
+        )
+    }
+
+    /// Whether the service is stopped or idle, and no task of the slot runs any more.
+    pub fn is_at_rest(&self, world: &World) -> bool {
+        let key = SlotKey {
+            service_id: self.service.id().into(),
+            slot: self.slot,
+            node_id: self.place().node_id.as_str().into(),
+        };
+        let mut tasks = world.tasks_in_slot(&key);
+        !tasks.any(|task| task.wants_to_run() || task.state() == TaskState::Running)
+    }
+
+    /// Whether backups are made when they are due, and not only on request.
+    fn is_scheduled(&self, world: &World) -> bool {
+        let node_id = self.place().node_id;
+        !self.service.is_stopped() && last_node(world, self.service, self.slot, &node_id).is_some()
+    }
+
     /// Returns the slot and its volume as outcomes are recorded.
     pub fn place(&self) -> Place {
         Place {
@@ -80,7 +128,14 @@ impl<'a> SlotVolume<'a> {
 /// Returns the volume whose backup begins next, and when; `None` if none is planned.
 pub fn next(world: &World) -> Option<(Nanos, SlotVolume<'_>)> {
     schedule(world.cluster()?)?;
-    let planned = all(world).filter_map(|of| Some((next_try(of.status)?, of)));
+    // A move stops and starts the tasks, and deletes the copy that would be read.
+    let stays = |of: &SlotVolume<'_>| {
+        let record = world.volume(&of.volume);
+        record.is_none_or(|record| record.active_move().is_none())
+    };
+    let planned = all(world)
+        .filter(stays)
+        .filter_map(|of| Some((next_try(of.status)?, of)));
     planned.min_by_key(|(at, _)| *at)
 }
 
@@ -93,10 +148,50 @@ pub fn all(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
 /// Iterates over those on one node, if it is given.
 pub fn on<'a>(world: &'a World, node: Option<&'a str>) -> impl Iterator<Item = SlotVolume<'a>> {
     let mut seen = BTreeSet::new();
-    let services = world.services().filter(|s| !s.is_stopped());
+    let services = world.services();
     services
         .flat_map(move |service| of_service(world, service, node))
-        .filter(move |of| seen.insert(of.copy_key()))
+        .filter(move |of| of.status.is_requested() || of.is_scheduled(world))
+        .filter(move |of| seen.insert(of.copy_key()) || of.status.is_requested())
+}
+
+/// Iterates over the volumes of all slots, also of services that are stopped or idle.
+fn every(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
+    let services = world.services();
+    services.flat_map(move |service| of_service(world, service, None))
+}
+
+/// Returns a service that backs up a volume, preferably one that runs, and a slot for each copy.
+pub(crate) fn requested<'a>(
+    world: &'a World,
+    name: &str,
+) -> Result<(&'a Arc<Service>, Vec<Place>)> {
+    let slots: Vec<SlotVolume<'_>> = every(world).filter(|of| of.volume == name).collect();
+    let Some(first) = slots.iter().min_by_key(|of| !of.is_scheduled(world)) else {
+        let record = world
+            .volume(name)
+            .filter(|v| v.kind() == VolumeKind::Single);
+        let error = match record.is_some_and(|record| current_node(world, record).is_none()) {
+            true => Error::precondition(format!("volume {name} has no current copy to back up"))
+                .hint("skep explain says where its data is"),
+            false => Error::precondition(format!(
+                "no service has scheduled backups of volume {name}"
+            ))
+            .hint(format!(
+                "skep service update --volume-backup sets them up; skep volume backup {name} \
+                     FILE writes a single one"
+            )),
+        };
+        return Err(error.on(format!("volume {name}")));
+    };
+    let mut nodes = BTreeSet::new();
+    let own = slots
+        .iter()
+        .filter(|of| of.service.id() == first.service.id());
+    let places = own
+        .filter(|of| nodes.insert(of.node.id()))
+        .map(SlotVolume::place);
+    Ok((first.service, places.collect()))
 }
 
 /// Iterates over the volumes of one service, shared ones included.
@@ -111,7 +206,7 @@ fn of_service<'a>(
         slots.filter_map(move |slot| Some((settings?, slot)))
     });
     slots.filter_map(move |(settings, slot)| {
-        let node = holder(world, service, slot);
+        let node = holder(world, service, slot, &settings.volume);
         let node = node.filter(|node| on.is_none_or(|id| id == node.id()))?;
         Some(SlotVolume {
             service,
@@ -126,24 +221,62 @@ fn of_service<'a>(
 
 /// Returns all slots with the same volume and times as this one, itself included.
 pub fn sharers(world: &World, of: &Place) -> Vec<Place> {
-    let all = || {
-        world
-            .services()
-            .flat_map(|service| of_service(world, service, None))
-    };
-    let Some(own) = all().find(|it| it.place() == *of) else {
+    let Some(own) = every(world).find(|it| it.place() == *of) else {
         return vec![of.clone()];
     };
     let shares = |it: &SlotVolume<'_>| it.copy_key() == own.copy_key();
-    all().filter(shares).map(|it| it.place()).collect()
+    every(world).filter(shares).map(|it| it.place()).collect()
 }
 
-/// Returns the node that has the slot's volumes: that of its running task, else of its newest one.
-fn holder<'a>(world: &'a World, service: &Service, slot: &SlotBackup) -> Option<&'a Arc<Node>> {
+/// Returns the swarm's record of the volume that a slot mounts from `source`.
+pub(crate) fn record_of<'a>(
+    world: &'a World,
+    service: &Service,
+    slot: u64,
+    source: &str,
+) -> Option<&'a Arc<SwarmVolume>> {
+    // Volumes that are named after their node have no record.
+    world.volume(&name_on(service, slot, &Node::default(), source)?)
+}
+
+/// Returns that record if the volume has a single copy.
+fn single<'a>(
+    world: &'a World,
+    service: &Service,
+    slot: u64,
+    source: &str,
+) -> Option<&'a Arc<SwarmVolume>> {
+    record_of(world, service, slot, source).filter(|record| record.kind() == VolumeKind::Single)
+}
+
+fn current_node<'a>(world: &'a World, record: &SwarmVolume) -> Option<&'a Arc<Node>> {
+    world.node(&record.current().filter(|copy| !copy.missing)?.node_id)
+}
+
+/// Returns the node to read a slot's volume from; `None` if no copy has its data.
+fn holder<'a>(
+    world: &'a World,
+    service: &Service,
+    slot: &SlotBackup,
+    source: &str,
+) -> Option<&'a Arc<Node>> {
+    match single(world, service, slot.slot, source) {
+        Some(record) => current_node(world, record),
+        None => last_node(world, service, slot.slot, &slot.node_id),
+    }
+}
+
+/// Returns the node of the slot's running task, else of its newest one.
+fn last_node<'a>(
+    world: &'a World,
+    service: &Service,
+    slot: u64,
+    node_id: &str,
+) -> Option<&'a Arc<Node>> {
     let key = SlotKey {
         service_id: service.id().into(),
-        slot: slot.slot,
-        node_id: slot.node_id.as_str().into(),
+        slot,
+        node_id: node_id.into(),
     };
     let has_begun = |task: &&Arc<Task>| {
         task.is_placed() && task.state() >= TaskState::Ready && task.state() != TaskState::Rejected
@@ -167,10 +300,16 @@ pub fn tried_at_once(world: &World) -> impl Iterator<Item = Service> {
         let mut next = Service::clone(service);
         let slots = next.volume_backups.iter_mut().flat_map(|of| &mut of.slots);
         for status in slots.filter_map(|slot| slot.status.as_mut()) {
-            (status.retry_at_ns, status.failures) = (0, 0);
+            retry_at_once(status);
         }
         (next.volume_backups != service.volume_backups).then_some(next)
     })
+}
+
+fn retry_at_once(status: &mut BackupStatus) {
+    if !status.is_requested() {
+        (status.retry_at_ns, status.failures) = (0, 0);
+    }
 }
 
 /// Slot of one service: its number and, for a global service, its node.
@@ -222,14 +361,16 @@ impl Planner {
         let allotted = allotted(&known, &seats, SLOT_BACKUPS_MAX);
         let each = wanted.iter().zip(known.iter().zip(allotted));
         let planned = each.map(|(settings, (known, allotted))| {
-            // The slots of a stopped or idle service have no tasks, and come back with it. A standstill
-            // that is owed to an idle one would meet its first visitor.
-            let is_idle = seats.is_empty() && !settings.stop;
+            // The slots of a stopped or idle service have no tasks, and come back with it.
+            let is_idle = seats.is_empty();
             let seats = match service.is_stopped() || is_idle {
                 true => known.keys().copied().collect(),
                 false => allotted,
             };
-            planned(&service, settings, (known, seats), has_place, draft.now)
+            // A standstill that is owed to an idle service would meet its first visitor.
+            let is_paused = is_idle && settings.stop && !service.is_stopped();
+            let when = (has_place, is_paused);
+            planned(&service, settings, (known, seats), when, draft.now)
         });
         let planned: Vec<VolumeBackupStatus> = planned.collect();
         if planned != service.volume_backups {
@@ -263,7 +404,7 @@ fn planned(
     service: &Service,
     settings: &VolumeBackup,
     (known, seats): (&Known<'_>, Vec<Seat<'_>>),
-    has_place: bool,
+    (has_place, is_paused): (bool, bool),
     now: Nanos,
 ) -> VolumeBackupStatus {
     let before = before(service, settings).and_then(|old| old.settings.as_ref());
@@ -276,13 +417,14 @@ fn planned(
         let mut status = status.unwrap_or_default();
         if before != Some(settings) {
             // The new settings may be the remedy.
-            (status.retry_at_ns, status.failures) = (0, 0);
+            retry_at_once(&mut status);
         }
         let was_away = status.due_at_ns < service.resumed_at_ns;
         let is_moved = status.due_at_ns > now && !is_same_time;
-        if !has_place {
-            status.due_at_ns = 0;
-        } else if status.due_at_ns == 0 || was_away || is_moved {
+        let is_requested = status.is_requested();
+        if !has_place || (is_paused && !is_requested) {
+            (status.due_at_ns, status.retry_at_ns) = (0, 0);
+        } else if !is_requested && (status.due_at_ns == 0 || was_away || is_moved) {
             let next = || next_due(&settings.cron, &settings.timezone, now);
             status.due_at_ns = *first.get_or_insert_with(next);
         }

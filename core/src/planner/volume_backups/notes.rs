@@ -17,7 +17,7 @@ use crate::state::{Nanos, SlotKey, World};
 /// Maximum names in one sentence; further ones are counted.
 const NAMED_MAX: usize = 3;
 /// How the swarm gets a place for backups.
-const REMEDY: &str = "skep swarm update --backup-schedule \"0 3 * * *\" --backup-to /srv/backup \
+pub(crate) const REMEDY: &str = "skep swarm update --backup-schedule \"0 3 * * *\" --backup-to /srv/backup \
                       --backup-recipient age1…";
 
 /// Whether the swarm has no place for backups, although they are asked for.

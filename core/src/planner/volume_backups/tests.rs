@@ -1,10 +1,11 @@
 //! Tests when volumes are backed up, and what is said about failures.
 
 use prost::Message;
+use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    BackupOutcome, BackupSchedule, ClusterSpec, Kind, Mount, MountType, RecordBackup, ServiceSpec,
-    SlotVolume as Of,
+    BackupOutcome, BackupSchedule, ClusterSpec, Kind, Mount, MountType, RecordBackup, RunBackup,
+    ServiceSpec, SlotVolume as Of, VolumeCopy,
 };
 
 use super::*;
@@ -69,6 +70,7 @@ fn record(lab: &mut Lab, slot: u64, error: &str) {
         node_id: "n1".to_owned(),
         outcome: Some(BackupOutcome {
             at_ns: lab.now,
+            name: "/srv/file".to_owned(),
             error: error.to_owned(),
             ..BackupOutcome::default()
         }),
@@ -275,4 +277,104 @@ fn a_service_with_all_backups_that_it_may_have_fits_into_the_log() {
     };
     let bytes = slot.encoded_len() * SLOT_BACKUPS_MAX;
     assert!(bytes < crate::state::TRANSACTION_BYTES_MAX / 2, "{bytes}");
+}
+
+/// Starts a service with one replica, in a swarm that keeps records of volumes.
+fn start_recorded(volume: &str) -> Lab {
+    let mut lab = Lab::new(1);
+    let cluster = lab.cluster();
+    lab.put(skep_proto::v1::Cluster {
+        level: skep_proto::LEVEL,
+        ..cluster
+    });
+    has_place(&mut lab, Some("/srv"));
+    lab.service("db", 1, |spec| hourly(spec, volume));
+    lab.obey();
+    lab
+}
+
+fn run_now(lab: &mut Lab, volume: &str) -> Result<(), String> {
+    let volume = volume.to_owned();
+    let done = lab.run(Verb::RunBackup(RunBackup { volume }));
+    lab.decide();
+    done.map(|_| ()).map_err(|error| error.message)
+}
+
+#[test]
+fn a_requested_backup_is_made_once_also_of_a_stopped_or_idle_service() {
+    let rests: [fn(&mut Lab); 3] = [
+        |lab| lab.set_stopped("db", true),
+        |lab| lab.scale("db", 0),
+        |lab| {
+            lab.change("db", false, |spec| spec.volume_backups[0].stop = true);
+            lab.scale("db", 0);
+        },
+    ];
+    for rest in rests {
+        let mut lab = start_recorded("data");
+        run_now(&mut lab, "data").unwrap();
+        let (at, of) = next(&lab.world).unwrap();
+        assert_eq!((at, of.is_at_rest(&lab.world)), (lab.now, false));
+        record(&mut lab, 1, "");
+        rest(&mut lab);
+        lab.obey();
+        for error in ["", "the disk is full"] {
+            lab.pass(2 * HOUR);
+            assert_eq!(due(&lab), None);
+            run_now(&mut lab, "data").unwrap();
+            let (at, of) = next(&lab.world).unwrap();
+            assert_eq!((at, of.is_at_rest(&lab.world)), (lab.now, true));
+            record(&mut lab, 1, error);
+        }
+        assert_eq!(due(&lab), None);
+        assert!(
+            run_now(&mut lab, "other")
+                .unwrap_err()
+                .contains("no service")
+        );
+    }
+}
+
+#[test]
+fn only_the_current_copy_is_backed_up_and_its_file_is_recorded() {
+    let mut lab = start_recorded("data");
+    lab.put(node("n2"));
+    lab.pass(HOUR);
+    record(&mut lab, 1, "the disk is full");
+    assert_eq!(lab.world.volume("data").unwrap().backup, None);
+    record(&mut lab, 1, "");
+    let volume = SwarmVolume::clone(lab.world.volume("data").unwrap());
+    let file = volume.backup.as_ref().unwrap();
+    assert_eq!((&*file.node_id, &*file.path), ("n1", "/srv/file"));
+    let (_, of) = next(&lab.world).unwrap();
+    assert_eq!(of.status.last.as_ref().unwrap().name, "file");
+    let (owner, earlier) = of.series(&lab.world);
+    assert_eq!((owner.as_str(), earlier.len()), ("db", 2));
+    assert!(earlier.contains(&of.owner()), "{earlier:?}");
+
+    let mut holder = |edit: fn(&mut VolumeCopy)| {
+        let mut volume = volume.clone();
+        edit(&mut volume.copies[0]);
+        lab.put(volume);
+        next(&lab.world).map(|(_, of)| of.node.id().to_owned())
+    };
+    assert_eq!(holder(|copy| copy.node_id = "n2".into()).unwrap(), "n2");
+    assert_eq!(holder(|copy| copy.missing = true), None);
+    assert_eq!(holder(|copy| copy.set_state(State::Outdated)), None);
+}
+
+#[test]
+fn volumes_whose_files_would_be_named_alike_prune_only_their_own() {
+    let mut lab = start_recorded("main-data");
+    lab.service("db-main", 1, |spec| hourly(spec, "data"));
+    lab.obey();
+    let stems = all(&lab.world).flat_map(|of| {
+        let (owner, mut owners) = of.series(&lab.world);
+        owners.insert(owner);
+        owners
+            .into_iter()
+            .map(move |owner| format!("{owner}-{}", of.volume))
+    });
+    let stems: BTreeSet<String> = stems.collect();
+    assert_eq!(Vec::from_iter(stems), ["db-main.0-data", "db.0-main-data"]);
 }

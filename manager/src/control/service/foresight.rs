@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use skep_proto::v1::check_rights_request::Deed;
 use skep_proto::v1::{
     CheckRequest, CheckResponse, CheckRightsRequest, Explanation, PlanRequest, PlanResponse,
+    Problem,
 };
 use skep_proto::{Code, Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -57,20 +58,36 @@ impl ControlService {
         reference: String,
     ) -> Result<Explanation> {
         // Before taking a place, because without a leader this lasts until the deadline.
-        self.fresh(&call).await?;
+        let world = self.fresh(&call).await?;
+        let found = match reference.is_empty() {
+            true => {
+                self.trials
+                    .problems(&self.parts, &world, call.deadline)
+                    .await
+            }
+            false => Vec::new(),
+        };
         let place = place(&self.explanations, &call, "explanations").await?;
         let world = self.parts.follow.world();
         let service = self.clone();
-        let explain = move || service.explanation(&call, &world, &reference);
+        let explain = move || service.explanation(&call, &world, &reference, found);
         run(place, "explanation", explain).await
     }
 
-    fn explanation(&self, call: &Call, world: &World, reference: &str) -> Result<Explanation> {
+    /// `found`: problems that the state does not show.
+    fn explanation(
+        &self,
+        call: &Call,
+        world: &World,
+        reference: &str,
+        found: Vec<Problem>,
+    ) -> Result<Explanation> {
         let explain = |id: &str| (self.parts.explain)(world, id, now_ns());
         let mut explanation = match survey::subject(world, reference) {
             Ok(id) => explain(&id)?,
             Err(error) => explain(reference).map_err(|_| error)?,
         };
+        explanation.problems.extend(found);
         if reference.is_empty() {
             survey::conclude(&mut explanation, world, &self.parts.members.voters());
         }

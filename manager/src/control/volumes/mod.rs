@@ -1,6 +1,8 @@
 //! Volumes of all nodes. The nodes are reached over the same connections as containers.
 
+mod backup_file;
 mod copy;
+mod destination;
 mod direct;
 mod line;
 mod mover;
@@ -23,6 +25,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
+pub(super) use self::destination::Trials;
 use self::line::Line;
 pub(super) use self::mover::run as tend;
 pub(super) use self::progress::begin as begin_move;
@@ -190,6 +193,16 @@ pub(super) async fn reach(
     if let Some(What::OfferVolume(_) | What::FetchVolume(_)) = &reach.what {
         let text = "only managers have nodes give volumes to each other";
         return Err(Error::permission(text).hint("skep volume move does it"));
+    }
+    match &reach.what {
+        Some(What::ReadBackup(asked)) => {
+            return backup_file::open(parts, world, &asked.volume).await;
+        }
+        Some(What::TryBackupDestination(_)) => {
+            let text = "only managers try the destination of backups";
+            return Err(Error::permission(text).hint("skep explain shows the result"));
+        }
+        _ => {}
     }
     let node = resolve::node(world, &reach.node)?;
     let name = resolve::node_name(node).to_owned();

@@ -101,6 +101,7 @@ pub async fn reach(client: &Arc<Client>, container: &str, what: What) -> Result<
         | What::WriteVolume(_)
         | What::OfferVolume(_)
         | What::ReadBackup(_)
+        | What::TryBackupDestination(_)
         | What::FetchVolume(_) => Err(RuntimeError::Refused(
             "volumes are asked for of a node, not of a task".to_owned(),
         )),

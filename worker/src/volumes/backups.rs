@@ -1,0 +1,170 @@
+//! Scheduled backups on a manager's host: serves the file of one, and tries their destination.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Read, Seek, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use futures_util::stream;
+use nix::fcntl::OFlag;
+use skep_proto::v1::{ReadBackup, TryBackupDestination};
+use tokio::process::Command;
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{Gather, PIECE_BYTES_MAX, PIECES_MAX, disk, piece};
+use crate::runtime::reached::Contact;
+use crate::runtime::{Result, RuntimeError};
+
+/// First line of a file in the format of age.
+const ENCRYPTED: &[u8] = b"age-encryption.org/v1\n";
+/// Timeout for a trial of the destination.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Streams the file of a volume's scheduled backup.
+pub async fn read(asked: ReadBackup) -> Result<Contact> {
+    let path = PathBuf::from(&asked.path);
+    let failed = move |error: io::Error| RuntimeError::Refused(format!("{}: {error}", asked.path));
+    let file = disk::look(move || open(&path)).await?.map_err(&failed)?;
+    let (out, pieces) = mpsc::channel(PIECES_MAX);
+    tokio::spawn(async move {
+        let mut file = io::BufReader::with_capacity(PIECE_BYTES_MAX, file);
+        let mut gather = Gather(out.clone());
+        let sent = disk::run(move || io::copy(&mut file, &mut gather)).await;
+        if let Err(error) = sent.and_then(|sent| sent.map_err(failed)) {
+            // An error means that nobody reads any more.
+            let _ = out.send(Err(error)).await;
+        }
+    });
+    Ok(Contact::of_output(ReceiverStream::new(pieces)))
+}
+
+/// Opens a regular file that is named as a volume's scheduled backup and is encrypted, and no other.
+fn open(path: &Path) -> io::Result<File> {
+    let other = || io::Error::other("this is no scheduled backup of a volume");
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_named = path.is_absolute() && name.starts_with("volume-") && name.ends_with(".backup");
+    if !is_named || !fs::symlink_metadata(path)?.is_file() {
+        return Err(other());
+    }
+    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
+    let mut options = OpenOptions::new();
+    let mut file = options.read(true).custom_flags(flags.bits()).open(path)?;
+    let mut first = [0; ENCRYPTED.len()];
+    if !file.metadata()?.is_file() || file.read_exact(&mut first).is_err() || first != ENCRYPTED {
+        return Err(other());
+    }
+    file.rewind()?;
+    Ok(file)
+}
+
+/// Answers with the reason why backups cannot go to the destination; with nothing if none is found.
+pub async fn try_destination(asked: TryBackupDestination) -> Contact {
+    let reason = if asked.directory.is_empty() {
+        let tried = tokio::time::timeout(TRIAL_TIMEOUT, try_command(&asked.command));
+        tried.await.unwrap_or_default()
+    } else {
+        let tried = tokio::time::timeout(TRIAL_TIMEOUT, try_directory(asked.directory));
+        let late = |_| Some(format!("its disk has not answered for {TRIAL_TIMEOUT:?}"));
+        tried.await.unwrap_or_else(late)
+    };
+    Contact::of_output(stream::iter(reason.map(|text| Ok(piece(text.into())))))
+}
+
+async fn try_directory(directory: String) -> Option<String> {
+    /// One trial at a time, because a dead disk keeps its thread.
+    static TRIAL: Semaphore = Semaphore::const_new(1);
+    let place = TRIAL.acquire().await.ok()?;
+    let written = tokio::task::spawn_blocking(move || {
+        let _place = place;
+        let path = Path::new(&directory).join(format!(".skep-trial-{:x}", rand::random::<u64>()));
+        let written = File::create_new(&path)?.write_all(b"\n");
+        written.and(fs::remove_file(path))
+    });
+    let error = written.await.ok()?.err()?;
+    Some(match error.kind() {
+        ErrorKind::NotFound | ErrorKind::NotADirectory => "there is no such directory".to_owned(),
+        _ => error.to_string(),
+    })
+}
+
+/// Checks a command's syntax, and that its first program exists. Runs nothing of it.
+async fn try_command(command: &str) -> Option<String> {
+    if !sh(&["-n", "-c", command]).await? {
+        return Some("sh finds a syntax error in it".to_owned());
+    }
+    let program = command.split_whitespace().next()?;
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_./-".contains(c);
+    // With a parenthesis, the word may name a function that the command defines.
+    let is_program = program.chars().all(is_plain) && !command.contains('(');
+    let is_missing = is_program && !sh(&["-c", "command -v -- \"$0\"", program]).await?;
+    is_missing.then(|| format!("there is no program {program}"))
+}
+
+/// Returns whether `sh` succeeds with these arguments; `None` if it cannot be started.
+async fn sh(args: &[&str]) -> Option<bool> {
+    let mut sh = Command::new("sh");
+    sh.args(args).kill_on_drop(true).stdin(Stdio::null());
+    let status = sh.stdout(Stdio::null()).stderr(Stdio::null()).status();
+    Some(status.await.ok()?.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::StreamExt;
+
+    use super::*;
+
+    async fn whole(contact: Contact) -> Vec<u8> {
+        let pieces = contact.output.map(|piece| piece.unwrap().data.to_vec());
+        pieces.concat().await
+    }
+
+    #[tokio::test]
+    async fn only_an_encrypted_backup_of_a_volume_is_served() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        let read = |name: &str| {
+            read(ReadBackup {
+                path: at(name).display().to_string(),
+                ..ReadBackup::default()
+            })
+        };
+        let content = [ENCRYPTED, &[7; 200_000]].concat();
+        fs::write(at("volume-a.backup"), &content).unwrap();
+        assert_eq!(whole(read("volume-a.backup").await.unwrap()).await, content);
+
+        fs::write(at("swarm-a.backup"), &content).unwrap();
+        fs::write(at("volume-plain.backup"), [7; 100]).unwrap();
+        fs::create_dir(at("volume-folder.backup")).unwrap();
+        std::os::unix::fs::symlink("swarm-a.backup", at("volume-link.backup")).unwrap();
+        for name in ["swarm-a", "volume-plain", "volume-folder", "volume-link"] {
+            let error = read(&format!("{name}.backup")).await.unwrap_err();
+            assert!(error.to_string().contains("no scheduled backup"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_trial_says_what_is_wrong_and_leaves_nothing_behind() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().display().to_string();
+        let tried = async |directory: &str, command: &str| {
+            let asked = TryBackupDestination {
+                directory: directory.to_owned(),
+                command: command.to_owned(),
+            };
+            String::from_utf8(whole(try_destination(asked).await).await).unwrap()
+        };
+        assert_eq!(tried(&path, "").await, "");
+        let missing = tried(&format!("{path}/missing"), "").await;
+        assert_eq!(missing, "there is no such directory");
+        assert_eq!(tried("", &format!("cat > {path}/file")).await, "");
+        assert_eq!(tried("", "A=1 cat").await, "");
+        assert!(tried("", "cat 'open").await.contains("syntax"));
+        let missing = tried("", "no-such-tool cp -").await;
+        assert_eq!(missing, "there is no program no-such-tool");
+        assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
+    }
+}
