@@ -100,6 +100,39 @@ pub struct Subject {
     mark: &'static [u8],
     name: &'static str,
     hint: &'static str,
+    /// Command that restores it.
+    restore: &'static str,
+}
+
+impl Subject {
+    /// Fails unless content that begins with `first` is of this kind. `name` is that of its file.
+    fn require(self, name: &str, first: &[u8]) -> Result<()> {
+        match [SWARM, VOLUME]
+            .iter()
+            .find(|kind| first.starts_with(kind.mark))
+        {
+            Some(kind) if kind.mark == self.mark => Ok(()),
+            Some(kind) => Err(Error::precondition(format!(
+                "{name} is no backup of {}, but one of {}",
+                self.name, kind.name
+            ))
+            .hint(format!("nothing was changed; {} restores it", kind.restore))),
+            None => Err(self.missing(name)),
+        }
+    }
+
+    /// Returns the error for a file with other content.
+    pub(super) fn missing(self, name: &str) -> Error {
+        Error::precondition(format!("{name} is no backup of {}", self.name)).hint(self.hint)
+    }
+}
+
+/// Reads as many bytes as tell the kinds of backups apart.
+fn first_bytes(reader: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut first = Vec::new();
+    let length = SWARM.mark.len().max(VOLUME.mark.len());
+    reader.take(length as u64).read_to_end(&mut first)?;
+    Ok(first)
 }
 
 /// State of a swarm.
@@ -107,6 +140,7 @@ pub const SWARM: Subject = Subject {
     mark: backup::MARK,
     name: "a swarm",
     hint: "skep swarm backup FILE writes one",
+    restore: "skep swarm restore FILE",
 };
 
 /// Content of a volume: a tar archive, compressed with zstd.
@@ -114,6 +148,7 @@ pub const VOLUME: Subject = Subject {
     mark: b"\x28\xb5\x2f\xfd",
     name: "a volume",
     hint: "skep volume backup VOLUME FILE writes one",
+    restore: "skep volume restore VOLUME FILE",
 };
 
 /// Backup that is being read: encrypted, or already decrypted by another program.
@@ -121,6 +156,7 @@ pub struct Input {
     reader: Box<dyn BufRead + Send>,
     name: String,
     header: Option<Header>,
+    subject: Subject,
 }
 
 impl Input {
@@ -145,32 +181,22 @@ impl Input {
         Self::of(reader, name, subject)
     }
 
-    fn of(reader: Box<dyn Read + Send>, name: String, subject: Subject) -> Result<Self> {
+    /// Reads the header of a backup. `name` stands for it in errors.
+    pub(crate) fn of(reader: Box<dyn Read + Send>, name: String, subject: Subject) -> Result<Self> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
-        let mut mark = Vec::new();
-        reader
-            .by_ref()
-            .take(subject.mark.len() as u64)
-            .read_to_end(&mut mark)
+        let first = first_bytes(&mut reader)
             .map_err(|error| Error::invalid("FILE", format!("{name}: {error}")))?;
-        let is_plain = mark == subject.mark;
-        let is_sealed = !mark.is_empty() && MARK.starts_with(&mark);
-        let mut reader = io::Cursor::new(mark).chain(reader);
-        let header = match (is_plain, is_sealed) {
-            (true, _) => None,
-            (false, true) => Some(Header::read(&mut reader).map_err(|e| named(&name, e))?),
-            (false, false) => {
-                return Err(Error::precondition(format!(
-                    "{name} is no backup of {}",
-                    subject.name
-                ))
-                .hint(subject.hint));
-            }
-        };
+        let is_sealed = !first.is_empty() && MARK.starts_with(&first);
+        if !is_sealed {
+            subject.require(&name, &first)?;
+        }
+        let mut reader = io::Cursor::new(first).chain(reader);
+        let header = is_sealed.then(|| Header::read(&mut reader)).transpose();
         Ok(Self {
+            header: header.map_err(|error| named(&name, error))?,
             reader: Box::new(reader),
             name,
-            header,
+            subject,
         })
     }
 
@@ -179,10 +205,11 @@ impl Input {
         self.header.as_ref().map(Header::wants_passphrase)
     }
 
-    /// Returns the decrypted content. Reading it fails if the file was modified or truncated.
+    /// Returns the decrypted content, if the key fits and it is of the expected kind. Reading it fails
+    /// if the file was modified or truncated.
     pub fn content(self, opener: Option<&Opener>) -> Result<Content> {
         let name = self.name;
-        let reader: Box<dyn Read + Send> = match (self.header, opener) {
+        let mut reader: Box<dyn Read + Send> = match (self.header, opener) {
             (None, _) => Box::new(self.reader),
             (Some(header), Some(opener)) => {
                 let opened = header.open(self.reader, opener);
@@ -190,6 +217,10 @@ impl Input {
             }
             (Some(_), None) => return Err(Error::internal("a key for the backup is missing")),
         };
+        let first = first_bytes(&mut reader)
+            .map_err(|error| named(&name, Error::precondition(error.to_string())))?;
+        self.subject.require(&name, &first)?;
+        let reader = Box::new(io::Cursor::new(first).chain(reader));
         Ok(Content { reader, name })
     }
 }
@@ -212,6 +243,17 @@ impl Content {
         }
     }
 
+    /// Lets `look` read the beginning of the content, at most `limit` bytes, without consuming it.
+    pub(super) fn peek<T>(&mut self, limit: u64, look: impl FnOnce(&mut dyn Read) -> T) -> T {
+        let mut recording = Recording {
+            from: std::mem::replace(&mut self.reader, Box::new(io::empty())),
+            seen: Vec::new(),
+        };
+        let found = look(&mut recording.by_ref().take(limit));
+        self.reader = Box::new(io::Cursor::new(recording.seen).chain(recording.from));
+        found
+    }
+
     /// Passes each item of the backup to `each`. Fails unless the backup is complete.
     pub fn items(mut self, mut each: impl FnMut(backup::Item)) -> Result<()> {
         let mut decoder = backup::Decoder::default();
@@ -232,6 +274,20 @@ impl Content {
     /// Adds the file's name to an error about its content.
     pub fn named(&self, error: Error) -> Error {
         named(&self.name, error)
+    }
+}
+
+/// Reader that keeps what it has read.
+struct Recording {
+    from: Box<dyn Read + Send>,
+    seen: Vec<u8>,
+}
+
+impl Read for Recording {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let length = self.from.read(into)?;
+        self.seen.extend(into.iter().take(length));
+        Ok(length)
     }
 }
 
@@ -306,6 +362,27 @@ mod tests {
         let input = Input::open(&path).unwrap();
         assert_eq!(input.wants_passphrase(), None);
         input.content(None).unwrap().items(|_| {}).unwrap();
+    }
+
+    #[test]
+    fn a_backup_of_the_other_kind_is_refused_with_the_command_for_it() {
+        let key = Identity::generate().unwrap();
+        let (lock, opener) = (
+            Lock::Recipients(vec![key.recipient()]),
+            Opener::Identities(vec![key]),
+        );
+        for (plain, subject, command) in [
+            (content(), VOLUME, "skep swarm restore"),
+            (VOLUME.mark.to_vec(), SWARM, "skep volume restore"),
+        ] {
+            let mut sealing = lock.seal(Vec::new()).unwrap();
+            sealing.write_all(&plain).unwrap();
+            for bytes in [sealing.finish().unwrap(), plain] {
+                let input = Input::of(Box::new(io::Cursor::new(bytes)), "x".into(), subject);
+                let error = input.and_then(|i| i.content(Some(&opener))).err().unwrap();
+                assert!(error.hint.contains(command), "{error:?}");
+            }
+        }
     }
 
     #[test]

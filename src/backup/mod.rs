@@ -7,11 +7,13 @@
 mod file;
 mod header;
 mod key;
+mod origin;
 mod stream;
 
 pub use file::{Content, Input, Output, SWARM, Subject, VOLUME};
 pub use header::{Header, Opener};
 pub use key::{Identity, Lock, Recipient};
+pub(crate) use origin::Origin;
 pub use stream::{Opening, Sealing};
 
 use ring::hkdf::{HKDF_SHA256, KeyType, Salt};

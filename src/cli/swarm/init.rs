@@ -110,6 +110,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
          and follow the instructions.\n",
         made.node_id, made.worker_token, made.addr
     ))?;
+    args.settings.backups.try_destination(ui, &client).await;
     if locks && !args.force_new_cluster {
         let key = client.unlock_key().await?;
         unlock_key::explain(ui, &key)?;

@@ -2,10 +2,12 @@
 
 use std::fmt::Write;
 
+use skep_proto::backup::DESTINATION_PROBLEM;
 use skep_proto::v1::{BackupSchedule, BackupStatus, ClusterSpec};
 
 use crate::backup::Recipient;
-use crate::ui::human;
+use crate::client::Client;
+use crate::ui::{Ui, human};
 
 /// Settings of scheduled backups, for `init` and `update`.
 #[derive(Debug, Default, clap::Args)]
@@ -44,6 +46,27 @@ impl Backups {
             || self.backup_to.is_some()
             || self.backup_keep.is_some()
             || self.backup_command.is_some()
+    }
+
+    /// Warns of managers that cannot write to the destination, if one was given.
+    pub async fn try_destination(&self, ui: &mut Ui, client: &Client) {
+        if self.backup_to.is_none() && self.backup_command.is_none() {
+            return;
+        }
+        let problems = match client.explain("").await {
+            Ok(explanation) => explanation.problems,
+            Err(error) => {
+                return ui.warning(&format!(
+                    "the destination of backups was not tried: {error}"
+                ));
+            }
+        };
+        for problem in problems.iter().filter(|p| p.about == DESTINATION_PROBLEM) {
+            ui.warning(&problem.what);
+            for note in &problem.notes {
+                ui.hint(note.trim_start_matches("try: "));
+            }
+        }
     }
 
     /// Applies the given settings to the spec.

@@ -60,7 +60,7 @@ pub struct Settings {
     #[arg(long, value_name = "N")]
     rebalance_max_moves: Option<u64>,
     #[command(flatten)]
-    backups: Backups,
+    pub(super) backups: Backups,
 }
 
 impl Settings {
@@ -144,6 +144,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.warning(warning);
     }
     ui.line("Swarm updated.")?;
+    args.settings.backups.try_destination(ui, &client).await;
     if locks {
         let key = client.unlock_key().await?;
         unlock_key::explain(ui, &key)?;

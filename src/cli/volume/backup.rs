@@ -6,15 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap_complete::ArgValueCandidates;
-use skep_proto::v1::ReadVolume;
+use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach::What;
+use skep_proto::v1::{ReadVolume, VolumeBackupFile};
 use skep_proto::{Error, Result};
 
 use super::care::{Flags, to_stderr};
 use crate::backup::{Output, Sealing};
+use crate::cli::swarm::backup::now;
 use crate::cli::swarm::backup::secret::Close;
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::{Care, Client, ContainerMessage, HeldVolume};
+use crate::client::{Care, Client, ContainerMessage, HeldVolume, split_volume};
 use crate::ui::{Progress, Ui, human};
 
 /// Minimum time between two updates of the progress.
@@ -28,6 +30,7 @@ const TELL_INTERVAL: Duration = Duration::from_millis(200);
 /// Files that are written meanwhile may not fit together. --stop lets the tasks stand still, and
 /// --before runs a database's own dump or freeze in its task.
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("now", |now| now.conflicts_with_all(["before", "after", "stop", "no_encryption"])))]
 pub struct Args {
     #[command(flatten)]
     care: Flags,
@@ -36,6 +39,8 @@ pub struct Args {
     /// Do not encrypt the backup: tar --zstd -xf FILE opens it
     #[arg(long, conflicts_with_all = ["passphrase_file", "recipient"])]
     no_encryption: bool,
+    #[command(flatten)]
+    scheduled: now::Flags,
     /// Print nothing but errors and warnings
     #[arg(long, short)]
     quiet: bool,
@@ -48,6 +53,16 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    let (node, name) = split_volume(&args.volume);
+    if args.scheduled.now {
+        if node.is_some() || name.is_empty() {
+            let error =
+                Error::invalid("VOLUME", "--now needs the name of a volume, without a node");
+            return Err(error.hint("skep volume ls lists the volumes").into());
+        }
+        let client = session.client().await?;
+        return Ok(args.scheduled.run(ui, &client, name, args.quiet).await?);
+    }
     let is_stdout = args.file == Path::new("-");
     if is_stdout && ui.is_out_terminal() {
         return Err(
@@ -58,12 +73,21 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let client = session.client().await?;
     let held = client.volume(&args.volume, false).await?;
+    match held.require_current() {
+        Ok(()) => {}
+        Err(error) if node.is_some() => ui.warning(&error.message),
+        Err(error) => {
+            let hint = format!("to back it up anyway, name it: {}/{name}", held.node);
+            return Err(error.hint(hint).into());
+        }
+    }
     // Opens the file first, so that nobody enters a passphrase in vain.
     let output = Output::create(&args.file)?;
     let output = match args.no_encryption {
         true => Writer::Plain(output),
         false => Writer::Sealed(Box::new(args.close.lock().await?.seal(output)?)),
     };
+    let at_ns = ui.now_ns();
     let mut care = Care::new(&client, args.care.into(), Some(held.clone()));
     let written = tokio::select! {
         written = write(&client, &held, &mut care, output, &args.file, ui, args.quiet) => written,
@@ -74,6 +98,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let ended = care.end(to_stderr(ui)).await;
     let (output, bytes) = written?;
     output.finish(&args.file)?;
+    if !is_stdout && held.volume.record.is_some() {
+        note(&client, &held, &args.file, at_ns).await;
+    }
     ended?;
     if !args.quiet {
         ui.status(&format!(
@@ -89,6 +116,27 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ));
     }
     Ok(())
+}
+
+/// Records a file as the volume's newest backup, if the copy is still the current one. The backup is
+/// complete without this, so failures are ignored.
+async fn note(client: &Client, held: &HeldVolume, file: &Path, at_ns: i64) -> Option<()> {
+    let name = &held.volume.name;
+    let now = client
+        .volume(&format!("{}/{name}", held.node_id), false)
+        .await;
+    held.require_current().ok()?;
+    now.ok()?.require_current().ok()?;
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let file = VolumeBackupFile {
+        at_ns,
+        node_id: String::new(),
+        host: host.to_string_lossy().into_owned(),
+        path: file.canonicalize().ok()?.to_str()?.to_owned(),
+        bytes: file.metadata().ok()?.len(),
+    };
+    let noted = client.change_volume(name, Action::NoteBackup(file)).await;
+    noted.ok().map(|_| ())
 }
 
 /// Destination of the archive.

@@ -6,6 +6,7 @@ mod care;
 mod inspect;
 mod ls;
 mod prune;
+mod recover;
 mod relocate;
 mod restore;
 mod rm;
@@ -22,6 +23,7 @@ pub enum Command {
     Prune(prune::Args),
     Backup(Box<backup::Args>),
     Restore(Box<restore::Args>),
+    Recover(Box<recover::Args>),
     Move(relocate::Args),
     Abandon(abandon::Args),
 }
@@ -35,6 +37,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
         Command::Prune(args) => boxed(move || prune::run(args, ui, session)).await,
         Command::Backup(args) => boxed(move || backup::run(*args, ui, session)).await,
         Command::Restore(args) => boxed(move || restore::run(*args, ui, session)).await,
+        Command::Recover(args) => boxed(move || recover::run(*args, ui, session)).await,
         Command::Move(args) => boxed(move || relocate::run(args, ui, session)).await,
         Command::Abandon(args) => boxed(move || abandon::run(args, ui, session)).await,
     }

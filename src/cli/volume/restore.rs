@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use clap_complete::ArgValueCandidates;
 use hyper::body::Bytes;
 use skep_proto::objects::Identified;
-use skep_proto::v1::WriteVolume;
+use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach::What;
+use skep_proto::v1::{AdoptVolume, NodeState, SwarmVolume, VolumeKind, WriteVolume};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 
 use super::backup::Shown;
 use super::care::{Flags, to_stderr};
-use crate::backup::{Content, Input, VOLUME};
+use crate::backup::{Content, Input, Origin, VOLUME};
 use crate::cli::swarm::backup::secret::Open;
 use crate::cli::{CommandResult, Session, completion};
 use crate::client::{Care, Client, ContainerMessage, HeldVolume, split_volume};
@@ -23,8 +24,8 @@ const PIECES_MAX: usize = 2;
 
 /// Replace the content of a volume by a backup
 ///
-/// The volume is created if it does not exist. It keeps its content until the whole backup has
-/// arrived and is found complete.
+/// The file's kind and key are checked before any task is stopped. The volume is created if it does
+/// not exist. It keeps its content until the whole backup has arrived and is found complete.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -43,20 +44,21 @@ pub struct Args {
 }
 
 /// Where the volume is, or is to be.
-struct Target {
-    node_id: String,
-    node: String,
-    name: String,
-    held: Option<HeldVolume>,
+pub(super) struct Target {
+    pub node_id: String,
+    pub node: String,
+    pub name: String,
+    pub held: Option<HeldVolume>,
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let target = target(&client, &args.volume).await?;
+    let target = target(&client, &current(&client, &args.volume).await?).await?;
     let input = Input::open_of(&args.file, VOLUME)?;
     let is_stdin = args.file == Path::new("-");
     let opener = args.open.opener(&input, is_stdin).await?;
-    let content = input.content(opener.as_ref())?;
+    let mut content = input.content(opener.as_ref())?;
+    Origin::of(&mut content)?;
     let mut care = Care::new(&client, args.care.into(), target.held.clone());
     if let Some(container) = care.leaves_running() {
         return Err(Error::precondition(format!(
@@ -70,6 +72,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         written = write(&client, &target, &mut care, content, ui, args.quiet) => written,
         _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
     };
+    // Before the tasks may start again.
+    if written.is_ok() {
+        adopt(ui, &client, &target).await;
+    }
     let ended = care.end(to_stderr(ui)).await;
     let bytes = written.map_err(|error| match error.hint.is_empty() {
         true => error.hint(format!("volume {} is as it was", target.name)),
@@ -85,6 +91,58 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ));
     }
     Ok(())
+}
+
+/// Adds the node of the current copy to a reference that names none, if the volume has a single one.
+async fn current(client: &Client, reference: &str) -> Result<String> {
+    let record = match split_volume(reference) {
+        (None, name) => client.volume_record(name).await?,
+        (Some(_), _) => None,
+    };
+    let record = record.filter(|record| record.kind() == VolumeKind::Single);
+    let Some(copy) = record.as_ref().and_then(SwarmVolume::current) else {
+        return Ok(reference.to_owned());
+    };
+    match client.node(&copy.node_id).await {
+        Ok(node) if node.state() != NodeState::Down => Ok(format!("{}/{reference}", copy.node_id)),
+        Err(error) if error.code() != Code::NotFound => Err(error),
+        _ => Err(Error::precondition(format!(
+            "volume {reference} is on {}, which is down or was removed",
+            copy.hostname
+        ))
+        .hint(format!(
+            "skep volume recover {reference} restores a backup on another node"
+        ))),
+    }
+}
+
+/// Tells the swarm where the restored data is. Warns if its tasks will not use it.
+async fn adopt(ui: &mut Ui, client: &Client, target: &Target) {
+    let Target { name, node, .. } = target;
+    let adopt = Action::Adopt(AdoptVolume {
+        node: target.node_id.clone(),
+        ..AdoptVolume::default()
+    });
+    // Older managers refuse this, and have no record either.
+    let adopted = client.change_volume(name, adopt).await;
+    let record = client.volume_record(name).await.unwrap_or_default();
+    let Some(record) = record.filter(|record| record.kind() == VolumeKind::Single) else {
+        return;
+    };
+    let reason = match (record.current(), adopted) {
+        (Some(copy), _) if copy.node_id == target.node_id && !copy.missing => return,
+        (Some(copy), _) if copy.node_id != target.node_id => {
+            format!("the current one is on {}", copy.hostname)
+        }
+        (_, Err(error)) => error.message,
+        (_, Ok(_)) => "it is not the current one".to_owned(),
+    };
+    ui.warning(&format!(
+        "tasks will not use the copy of {name} on {node}: {reason}"
+    ));
+    ui.hint(&format!(
+        "to use it: skep volume recover --from {node} {name}"
+    ));
 }
 
 /// Finds the volume, or the node on which it is to be created.
@@ -121,7 +179,7 @@ async fn target(client: &Client, reference: &str) -> Result<Target> {
 }
 
 /// Sends the backup to the node. Returns its compressed size.
-async fn write(
+pub(super) async fn write(
     client: &Client,
     target: &Target,
     care: &mut Care<'_>,

@@ -23,6 +23,8 @@ pub struct Args {
     file: PathBuf,
     #[command(flatten)]
     close: Close,
+    #[command(flatten)]
+    scheduled: super::now::Flags,
 }
 
 /// State version, size and object counts of a finished backup.
@@ -34,6 +36,10 @@ struct Written {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    if args.scheduled.now {
+        let client = session.client().await?;
+        return Ok(args.scheduled.run(ui, &client, "", false).await?);
+    }
     let is_stdout = args.file == Path::new("-");
     if is_stdout && ui.is_out_terminal() {
         return Err(

@@ -3,6 +3,7 @@
 mod create;
 pub mod inspect;
 mod keygen;
+pub mod now;
 pub mod secret;
 
 use crate::cli::{CommandResult, Session};
@@ -12,7 +13,7 @@ use crate::ui::Ui;
 ///
 /// The backup has everything that the managers know, at one moment: services, secrets, configs,
 /// networks, nodes, join tokens and the root certificate with its key. Whoever can open it can
-/// take over the swarm. Volumes are not in it.
+/// take over the swarm. It says where volumes are, but does not have their data.
 ///
 /// It is encrypted in the format of age, with a passphrase or for public keys: `age --decrypt`
 /// opens it, too.

@@ -1,13 +1,14 @@
 //! `skep swarm restore`
 
 mod only;
+mod volumes;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use skep_proto::backup::Decoder;
 use skep_proto::v1::{Availability, RestoreOptions, RestoreRequest, SwarmState};
-use skep_proto::{Error, Result};
+use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -79,32 +80,41 @@ pub struct Args {
     availability: Availability,
 }
 
+impl Args {
+    /// Opens the backup, and checks its key and kind. `may_ask`: for the passphrase.
+    async fn content(&self, may_ask: bool) -> Result<Content> {
+        let input = Input::open(&self.file)?;
+        let is_silent = !may_ask || self.file == Path::new("-");
+        let opener = self.open.opener(&input, is_silent).await?;
+        input.content(opener.as_ref())
+    }
+}
+
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if !args.only.is_empty() {
-        let input = Input::open(&args.file)?;
-        let is_stdin = args.file == Path::new("-");
-        let opener = args.open.opener(&input, is_stdin).await?;
         let source = Source {
-            content: input.content(opener.as_ref())?,
+            content: args.content(true).await?,
             may_be_other: args.from_other_swarm,
         };
         let apply = args.apply.then_some(&args.waiting);
         return only::run(ui, &client, source, &args.only, apply).await;
     }
     client.local("swarm restore")?;
-    // Checks the host's state first, so that nobody enters a passphrase in vain.
     if client.info().await?.state() != SwarmState::Inactive {
-        return Err(Error::precondition("This node is already part of a swarm.")
-            .hint("a backup is restored on a host that is in none: skep swarm leave --force")
-            .into());
+        // Nobody enters a passphrase in vain, or is told to leave the swarm for the wrong file.
+        let hint = match args.content(false).await {
+            Ok(_) => "a backup is restored on a host that is in none: skep swarm leave --force",
+            Err(error) if error.code() == Code::Invalid => {
+                "a backup is restored on a host that is in none; before this one leaves, check the \
+                 file: skep swarm backup inspect FILE"
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let error = Error::precondition("This node is already part of a swarm.");
+        return Err(error.hint(hint).into());
     }
-    let input = Input::open(&args.file)?;
-    let opener = args
-        .open
-        .opener(&input, args.file == Path::new("-"))
-        .await?;
-    let content = input.content(opener.as_ref())?;
+    let content = args.content(true).await?;
     let options = RestoreOptions {
         listen_addr: args.listen_addr,
         advertise_addr: args.advertise_addr,

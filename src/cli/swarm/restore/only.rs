@@ -12,6 +12,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
+use super::volumes::Recorded;
 use crate::backup::Content;
 use crate::cli::CommandResult;
 use crate::cli::converge::{Waiting, converge};
@@ -57,12 +58,13 @@ struct Taken {
     objects: Vec<Object>,
     /// Names of the backup's networks, by id.
     networks: BTreeMap<String, String>,
+    volumes: Recorded,
 }
 
 /// Write that restores one object, and its description.
-struct Step {
-    what: String,
-    verb: Option<Verb>,
+pub(super) struct Step {
+    pub what: String,
+    pub verb: Option<Verb>,
 }
 
 /// Shows how restoring the objects would change the swarm, and with `apply` restores them.
@@ -85,6 +87,13 @@ pub async fn run(
     let mut new: BTreeSet<(Kind, String)> = BTreeSet::new();
     for object in &taken.objects {
         if let Some(object::Object::Service(service)) = &object.object {
+            for step in taken.volumes.steps(client, service.id()).await? {
+                ui.line(&step.what)?;
+                if let Some(verb) = step.verb {
+                    outcome = outcome.max(Outcome::Something);
+                    verbs.push(verb);
+                }
+            }
             let (spec, now) = (
                 by_name(service, &taken),
                 service_now(client, service).await?,
@@ -136,6 +145,7 @@ fn taken(content: Content, wanted: &[Wanted]) -> Result<Taken> {
             Item::Object(object) => object,
         };
         let (kind, name) = (object.kind().unwrap_or_default(), name(&object));
+        taken.volumes.note(&object);
         if kind == Kind::Network {
             taken.networks.insert(object.id().to_owned(), name.clone());
         }

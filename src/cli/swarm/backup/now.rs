@@ -1,0 +1,158 @@
+//! `--now` of `skep swarm backup` and `skep volume backup`: runs a scheduled backup at once.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{BackupOutcome, BackupStatus, Kind, Object, RunBackup, object};
+use skep_proto::{Code, Error, Result};
+
+use crate::client::Client;
+use crate::parse;
+use crate::ui::{Ui, human};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Flags {
+    /// Run the scheduled backup now, with its destination and keys, and wait for it
+    #[arg(long, conflicts_with_all = ["file", "passphrase_file", "recipient"])]
+    pub now: bool,
+    /// Stop waiting for --now after this long
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse::duration,
+          requires = "now")]
+    wait_timeout: i64,
+}
+
+/// Source of the volume, slot and node of a backup's status; all empty for the swarm's.
+type Key = (String, u64, String);
+
+impl Flags {
+    /// Runs the backup of a volume, or without a name that of the swarm, and reports its files.
+    pub async fn run(&self, ui: &mut Ui, client: &Client, volume: &str, quiet: bool) -> Result<()> {
+        let (kind, what) = match volume {
+            "" => (Kind::Cluster, "the swarm".to_owned()),
+            name => (Kind::Service, format!("volume {name}")),
+        };
+        let started = Instant::now();
+        let limit = Duration::from_nanos(self.wait_timeout.unsigned_abs());
+        let volume = volume.to_owned();
+        let response = client.write(Verb::RunBackup(RunBackup { volume })).await?;
+        let mut awaited = statuses(response.object.unwrap_or_default());
+        awaited.retain(|(_, status)| status.is_requested());
+        let times = awaited.iter().map(|(_, status)| status.due_at_ns);
+        let asked_at = times.max().ok_or_else(|| {
+            Error::unavailable("the backup was requested, but its outcome is not known")
+                .hint("skep info and skep volume inspect show the newest backups")
+        })?;
+        awaited.retain(|(_, status)| status.due_at_ns == asked_at);
+        let schedule = client.cluster().await?.spec.and_then(|spec| spec.backup);
+        let directory = schedule.unwrap_or_default().directory;
+        for (key, _) in awaited {
+            let done = loop {
+                match client.get(kind, &response.id).await {
+                    Ok(object) => {
+                        if let Some(done) = outcome(object, &key, asked_at)? {
+                            break done;
+                        }
+                    }
+                    // The next leader takes the backup over.
+                    Err(error) if error.is_retryable() => {}
+                    Err(error) => return Err(error),
+                }
+                if started.elapsed() > limit {
+                    let waited = human::exact(self.wait_timeout);
+                    let text = format!("the backup of {what} is not complete after {waited}");
+                    return Err(Error::new(Code::Timeout, text)
+                        .hint("it goes on; skep explain shows a failure"));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            };
+            if !done.hint.is_empty() {
+                ui.warning(&done.hint);
+            }
+            if !quiet {
+                let size = human::bytes(i64::try_from(done.bytes).unwrap_or(i64::MAX));
+                let to = match directory.as_str() {
+                    "" => format!("as {} by the command", done.name),
+                    _ => format!("to {}", Path::new(&directory).join(&done.name).display()),
+                };
+                ui.status(&format!("Backed up {what} {to} on {}: {size}.", done.host));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the statuses of the backups of the swarm, or of a service's volumes.
+fn statuses(object: Object) -> Vec<(Key, BackupStatus)> {
+    match object.object {
+        Some(object::Object::Cluster(cluster)) => {
+            Vec::from_iter(cluster.backup.map(|status| (Key::default(), status)))
+        }
+        Some(object::Object::Service(service)) => {
+            let slots = service.volume_backups.into_iter().flat_map(|of| {
+                let source = of.settings.unwrap_or_default().volume;
+                of.slots.into_iter().filter_map(move |slot| {
+                    Some(((source.clone(), slot.slot, slot.node_id), slot.status?))
+                })
+            });
+            slots.collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the complete backup that began after `asked_at`; `None` while it is still to come.
+fn outcome(object: Object, key: &Key, asked_at: i64) -> Result<Option<BackupOutcome>> {
+    let found = statuses(object).into_iter().find(|(of, _)| of == key);
+    let status = found.map(|(_, status)| status).unwrap_or_default();
+    let is_new = |outcome: &BackupOutcome| outcome.at_ns >= asked_at;
+    match (status.last.filter(is_new), status.failed.filter(is_new)) {
+        (Some(done), _) => Ok(Some(done)),
+        (None, Some(failed)) => {
+            let text = format!("the backup failed on {}: {}", failed.host, failed.error);
+            Err(Error::precondition(text).hint(failed.hint))
+        }
+        (None, None) if status.due_at_ns == 0 => Err(Error::precondition(
+            "the schedule was removed before the backup was complete",
+        )),
+        (None, None) => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::v1::Cluster;
+
+    use super::*;
+
+    #[test]
+    fn only_an_outcome_after_the_request_counts() {
+        let at = |at_ns| {
+            Some(BackupOutcome {
+                at_ns,
+                error: "the disk is full".into(),
+                ..BackupOutcome::default()
+            })
+        };
+        let told = |due_at_ns, last, failed| {
+            let status = BackupStatus {
+                due_at_ns,
+                last: at(last),
+                failed: at(failed),
+                ..BackupStatus::default()
+            };
+            let cluster = Cluster {
+                backup: Some(status),
+                ..Cluster::default()
+            };
+            outcome(cluster.into(), &Key::default(), 10).map_err(|error| error.message)
+        };
+        assert_eq!(told(10, 9, 9), Ok(None));
+        assert_eq!(told(99, 10, 9), Ok(at(10)));
+        assert!(told(10, 9, 11).unwrap_err().ends_with("the disk is full"));
+        assert!(told(0, 9, 9).unwrap_err().contains("removed"));
+    }
+}

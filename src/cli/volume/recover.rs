@@ -1,0 +1,368 @@
+//! `skep volume recover`
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap_complete::ArgValueCandidates;
+use hyper::body::Bytes;
+use skep_proto::objects::Identified;
+use skep_proto::v1::change_volume::Action;
+use skep_proto::v1::reach::What;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::{
+    BeginRecovery, NodeState, ReadBackup, SwarmVolume, Task, TaskState, UseCopy, VolumeBackupFile,
+    VolumeKind,
+};
+use skep_proto::{Code, Error, Result};
+use tokio::runtime::Handle;
+
+use super::restore::{Target, write};
+use crate::backup::{Content, Input, Origin, VOLUME};
+use crate::cli::swarm::backup::secret::Open;
+use crate::cli::{CommandResult, Session, completion};
+use crate::client::{Care, Client, ContainerMessage, ContainerStream, Measures, term};
+use crate::ui::{Ui, human};
+
+/// Maximum time without data from the manager that has the backup.
+const SILENCE_MAX: Duration = Duration::from_secs(120);
+/// Timeout for a task to run with the recovered volume.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// Number of failed tasks after which the wait ends.
+const FAILURES_MAX: usize = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Restore a volume whose node is lost on another node, and start its task there
+///
+/// Without FILE the newest backup that the swarm knows of is used. What was written since is lost.
+/// If the old node comes back, its copy is outdated: it is neither used nor deleted.
+///
+/// A recovery that was interrupted can be repeated.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    open: Open,
+    /// Node to restore the volume on [default: one that may run its tasks]
+    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::nodes))]
+    to: Option<String>,
+    /// Use the copy that this node has, instead of a backup
+    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::nodes),
+          conflicts_with_all = ["file", "to", "force", "identity", "passphrase_file"])]
+    from: Option<String>,
+    /// Accept the backup of a volume with another name
+    #[arg(long, short)]
+    force: bool,
+    /// Exit without waiting for the task to run
+    #[arg(long, short)]
+    detach: bool,
+    /// Print nothing but errors and warnings
+    #[arg(long, short)]
+    quiet: bool,
+    /// Name of the volume
+    #[arg(value_name = "VOLUME", add = ArgValueCandidates::new(completion::volumes))]
+    volume: String,
+    /// Backup; - for stdin [default: the newest]
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+}
+
+impl Args {
+    fn status(&self, ui: &mut Ui, text: &str) {
+        if !self.quiet {
+            ui.status(text);
+        }
+    }
+}
+
+pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    let client = session.client().await?;
+    let name = &args.volume;
+    let record = client.volume_record(name).await?.ok_or_else(|| {
+        Error::new(Code::NotFound, format!("the swarm has no record of a volume {name}")).hint(
+            "skep volume ls lists the volumes; skep volume restore NODE/NAME FILE creates one from a \
+             backup",
+        )
+    })?;
+    let node = match &args.from {
+        Some(node) => holder(&client, &record, node).await?,
+        None => restore(&args, ui, &client, &record).await?,
+    };
+    let used = client.change_volume(name, Action::UseCopy(UseCopy { node }));
+    for warning in &used.await?.warnings {
+        ui.warning(warning);
+    }
+    let record = client.volume_record(name).await?.unwrap_or(record);
+    let host = record.current().map_or("", |copy| &copy.hostname);
+    args.status(ui, &format!("Recovered volume {name} on {host}."));
+    let tasks = mounting(&client, &record).await?;
+    let lost = lost(&client, &tasks).await?;
+    for other in &lost {
+        ui.warning(&format!(
+            "its task also needs volume {other}, which is lost"
+        ));
+        ui.hint(&format!(
+            "skep volume recover {other}, or skep volume abandon {other}"
+        ));
+    }
+    if lost.is_empty() && !args.detach {
+        let text = match until_running(&client, &record, &tasks).await? {
+            Some(task) => format!("{task} runs on {host}."),
+            None => "No task mounts it at present.".to_owned(),
+        };
+        args.status(ui, &text);
+    }
+    Ok(())
+}
+
+/// Returns the id of a node whose copy is to be used. Fails if that copy was never completed.
+async fn holder(client: &Client, record: &SwarmVolume, reference: &str) -> Result<String> {
+    let (node, name) = (client.node(reference).await?, &record.name);
+    if record
+        .copy_on(node.id())
+        .is_some_and(|copy| copy.state() == State::Incoming)
+    {
+        let text = format!(
+            "the copy of volume {name} on {} is incomplete",
+            node.hostname()
+        );
+        let hint = format!("wait for its move, or repeat its recovery: skep volume recover {name}");
+        return Err(Error::precondition(text).hint(hint));
+    }
+    Ok(node.id().to_owned())
+}
+
+/// Writes the backup to a node. Returns the node's id.
+async fn restore(
+    args: &Args,
+    ui: &mut Ui,
+    client: &Client,
+    record: &SwarmVolume,
+) -> Result<String> {
+    let name = &record.name;
+    let content = open(args, ui, client, record).await?;
+    let node = args.to.clone().unwrap_or_default();
+    let begin = Action::BeginRecovery(BeginRecovery { node });
+    let begun = client.change_volume(name, begin).await?;
+    for warning in &begun.warnings {
+        ui.warning(warning);
+    }
+    let node_id = begun.related.into_iter().next();
+    let node_id = node_id.ok_or_else(|| Error::internal("the managers have chosen no node"))?;
+    let target = Target {
+        node: client.node(&node_id).await?.hostname().to_owned(),
+        node_id,
+        name: name.clone(),
+        held: None,
+    };
+    args.status(ui, &format!("Restoring it on {}.", target.node));
+    let mut care = Care::new(client, Measures::default(), None);
+    let written = tokio::select! {
+        written = write(client, &target, &mut care, content, ui, args.quiet) => written,
+        _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
+    };
+    written.map_err(|error| match error.hint.is_empty() {
+        true => error.hint(format!(
+            "volume {name} is not recovered; the command can be repeated"
+        )),
+        false => error,
+    })?;
+    Ok(target.node_id)
+}
+
+/// Opens the backup, checks its kind, key and volume, and says how old it is.
+async fn open(args: &Args, ui: &mut Ui, client: &Client, record: &SwarmVolume) -> Result<Content> {
+    let name = &record.name;
+    let (input, recorded_at) = match (&args.file, &record.backup) {
+        (Some(path), _) => (Input::open_of(path, VOLUME)?, None),
+        (None, Some(file)) => (
+            newest(client, name, file, ui.now_ns()).await?,
+            Some(file.at_ns),
+        ),
+        (None, None) => {
+            let error = Error::precondition(format!("the swarm knows no backup of volume {name}"));
+            return Err(error.hint(format!(
+                "name one: skep volume recover {name} FILE; skep volume abandon {name} starts empty"
+            )));
+        }
+    };
+    let is_stdin = args.file.as_deref() == Some(Path::new("-"));
+    let opener = args.open.opener(&input, is_stdin).await?;
+    let (origin, content) = blocking(move || {
+        let mut content = input.content(opener.as_ref())?;
+        Ok((Origin::of(&mut content)?, content))
+    })
+    .await?;
+    let file = content.name();
+    if origin.name != *name && !args.force {
+        let text = format!(
+            "{file} is a backup of volume {}, not of {name}",
+            origin.name
+        );
+        return Err(Error::precondition(text).hint("nothing was changed; --force uses it anyway"));
+    }
+    let created = (origin.created > 0).then(|| origin.created.saturating_mul(1_000_000_000));
+    let age = created.or(recorded_at).map_or_else(
+        || "of unknown age".to_owned(),
+        |at_ns| format!("made {}", human::ago(ui.now_ns(), at_ns).to_lowercase()),
+    );
+    args.status(ui, &format!("Using {file}, {age}."));
+    Ok(content)
+}
+
+/// Opens the newest recorded backup: from a manager that has it, or from this machine.
+async fn newest(
+    client: &Client,
+    name: &str,
+    file: &VolumeBackupFile,
+    now_ns: i64,
+) -> Result<Input> {
+    let VolumeBackupFile { host, path, .. } = file;
+    let reason = if !path.starts_with('/') {
+        "it was passed to the backup command".to_owned()
+    } else if file.node_id.is_empty() {
+        "this machine has no such file".to_owned()
+    } else {
+        let asked = What::ReadBackup(ReadBackup {
+            volume: name.to_owned(),
+            ..ReadBackup::default()
+        });
+        match client.reach_volumes(&file.node_id, asked).await {
+            Ok(line) => {
+                let shown = format!("{path} on {}", line.names.hostname);
+                let remote = Box::new(Remote {
+                    runtime: Handle::current(),
+                    line,
+                    piece: Bytes::new(),
+                    has_ended: false,
+                });
+                return blocking(move || Input::of(remote, shown, VOLUME)).await;
+            }
+            Err(error) => error.message,
+        }
+    };
+    if path.starts_with('/') && Path::new(path).is_file() {
+        return Input::open_of(Path::new(path), VOLUME);
+    }
+    let age = human::ago(now_ns, file.at_ns).to_lowercase();
+    Err(Error::precondition(format!(
+        "the newest backup of volume {name} is {path}, written on {host} {age}, and cannot be \
+         fetched: {reason}"
+    ))
+    .hint(format!(
+        "get that file or an older one, and name it: skep volume recover {name} FILE"
+    )))
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Error::internal(format!("the backup was not read: {error}")))?
+}
+
+/// File that a manager sends, for a thread that may wait.
+struct Remote {
+    runtime: Handle,
+    line: ContainerStream,
+    /// Rest of the last chunk.
+    piece: Bytes,
+    has_ended: bool,
+}
+
+impl Read for Remote {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.piece.is_empty() && !self.has_ended {
+            let next = async { tokio::time::timeout(SILENCE_MAX, self.line.from.next()).await };
+            let silent = |_| io::Error::other("the manager sends nothing any more");
+            match self.runtime.block_on(next).map_err(silent)? {
+                Ok(ContainerMessage::Data(data)) => self.piece = data.data,
+                Ok(ContainerMessage::End(_)) => self.has_ended = true,
+                Err(error) => return Err(io::Error::other(error.message)),
+            }
+        }
+        let piece = self.piece.split_to(into.len().min(self.piece.len()));
+        piece.as_ref().read(into)
+    }
+}
+
+/// Returns the tasks of the volume's owner that mount it, ended ones included.
+async fn mounting(client: &Client, record: &SwarmVolume) -> Result<Vec<Task>> {
+    if record.service_id.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut tasks = match client
+        .tasks(vec![term("service", &record.service_id)])
+        .await
+    {
+        Err(error) if error.code() == Code::NotFound => Vec::new(),
+        tasks => tasks?,
+    };
+    tasks.retain(|task| task.volumes.contains(&record.name));
+    Ok(tasks)
+}
+
+/// Returns the volumes of waiting tasks whose current copy is missing, or on a node that is lost.
+async fn lost(client: &Client, tasks: &[Task]) -> Result<Vec<String>> {
+    let live = tasks.iter().filter(|task| task.is_live());
+    let names: BTreeSet<&String> = live.flat_map(|task| &task.volumes).collect();
+    let mut lost = Vec::new();
+    for name in names {
+        let record = client.volume_record(name).await?;
+        let record = record.filter(|record| record.kind() == VolumeKind::Single);
+        let Some(copy) = record.as_ref().and_then(SwarmVolume::current) else {
+            continue;
+        };
+        let is_there = match client.node(&copy.node_id).await {
+            Err(error) if error.code() == Code::NotFound => false,
+            node => node?.state() != NodeState::Down,
+        };
+        if copy.missing || !is_there {
+            lost.push(name.clone());
+        }
+    }
+    Ok(lost)
+}
+
+/// Waits until a task runs with the current copy. Returns its name; `None` if no task is to run.
+/// `before`: the tasks when the wait begins.
+async fn until_running(
+    client: &Client,
+    record: &SwarmVolume,
+    before: &[Task],
+) -> Result<Option<String>> {
+    let node_id = record.current().map_or("", |copy| &copy.node_id);
+    let ended = before.iter().filter(|task| task.is_terminal());
+    let ended: BTreeSet<&str> = ended.map(Identified::id).collect();
+    let gave_up = |why: String| {
+        Error::precondition(format!("volume {} is recovered, but {why}", record.name))
+            .hint(format!("skep explain {} says why", record.service_name))
+    };
+    let deadline = Instant::now() + START_TIMEOUT;
+    while Instant::now() < deadline {
+        let tasks = match mounting(client, record).await {
+            Err(error) if error.is_retryable() => None,
+            tasks => Some(tasks?),
+        };
+        if let Some(mut tasks) = tasks {
+            let is_wanted = tasks.iter().any(Task::is_live);
+            tasks.retain(|task| task.node_id == node_id && !ended.contains(task.id()));
+            let runs = |task: &&Task| task.is_live() && task.state() == TaskState::Running;
+            if let Some(task) = tasks.iter().find(runs) {
+                return Ok(Some(task.short_name()));
+            }
+            tasks.retain(|task| matches!(task.state(), TaskState::Failed | TaskState::Rejected));
+            if tasks.len() >= FAILURES_MAX || (!is_wanted && !tasks.is_empty()) {
+                return Err(gave_up("its task fails".to_owned()));
+            }
+            if !is_wanted {
+                return Ok(None);
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let minutes = START_TIMEOUT.as_secs() / 60;
+    Err(gave_up(format!(
+        "its task does not run after {minutes} minutes"
+    )))
+}
