@@ -139,7 +139,7 @@ fn a_task_that_is_starting_ends_before_the_copy(lab: &Lab, folder: &Path) {
 /// The container of the slot's last task still has the volume of the node that it has left.
 fn a_slot_that_has_left_the_node_is_not_stopped(lab: &Lab, folder: &Path) {
     let on = |host| format!("node.hostname=={}", lab.name(host));
-    let mount = "type=volume,source=shared,target=/data";
+    let mount = "type=volume,source=shared,target=/data,volume-kind=per-node";
     lab.create("moved", 1, &["--mount", mount, "--constraint", &on(1)]);
     let elsewhere = ["--constraint-rm", &on(1), "--constraint-add", &on(2)];
     lab.ok(

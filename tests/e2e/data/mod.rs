@@ -4,6 +4,7 @@
 //! of this module makes them begin early: at the end they would run alone.
 
 mod backups;
+mod compose;
 mod database;
 mod load;
 mod postgres;

@@ -28,13 +28,14 @@ const PROGRAMS: &[&str] = &[
 /// Rows of one connection.
 const ROWS: i64 = 25;
 /// Makes the cluster on the first start, with checksums on every page.
-const START: &str = "[ -s /data/db/PG_VERSION ] || initdb -D /data/db --data-checksums \
+pub const START: &str = "[ -s /data/db/PG_VERSION ] || initdb -D /data/db --data-checksums \
     --locale=C -E UTF8 >/dev/null; exec postgres -D /data/db -k /dev/shm -c listen_addresses=* \
     -c shared_buffers=16MB -c jit=off";
 
-/// The service `db` with one task, whose volume is `db-1`.
+/// A service with one task that runs the server.
 pub struct Postgres<'a> {
     lab: &'a Lab,
+    service: &'a str,
 }
 
 /// Copies the server's files into `root`.
@@ -58,9 +59,14 @@ fn copy(root: &Path) {
 }
 
 impl<'a> Postgres<'a> {
-    /// Starts the server. Returns `None`, with a warning, where it is not installed.
-    pub fn start(lab: &'a Lab) -> Option<Self> {
+    /// Builds the image for a service that the caller creates. Returns `None`, with a warning, where
+    /// the server is not installed.
+    pub fn build(lab: &'a Lab, service: &'a str) -> Option<Self> {
         if !Path::new(HOME).exists() {
+            assert!(
+                std::env::var_os("CI").is_none(),
+                "CI runs every test, and there is no {HOME}"
+            );
             eprintln!("NOT RUN: there is no {HOME}: deploy/prepare --tests installs it");
             return None;
         }
@@ -80,6 +86,12 @@ impl<'a> Postgres<'a> {
         lab.docker(HOSTS[0], &build);
         lab.docker(HOSTS[0], &["save", "-o", &path("image"), DATABASE]);
         lab.docker(HOSTS[1], &["load", "-q", "-i", &path("image")]);
+        Some(Self { lab, service })
+    }
+
+    /// Starts the server as the service `db`, whose volume is `db-1`.
+    pub fn start(lab: &'a Lab) -> Option<Self> {
+        let postgres = Self::build(lab, "db")?;
         let elsewhere = format!("node.hostname!={}", lab.name(1));
         let create = [
             "service",
@@ -112,15 +124,19 @@ impl<'a> Postgres<'a> {
             START,
         ];
         lab.ok(1, &create);
-        let postgres = Self { lab };
-        postgres.sql("create extension amcheck; create table rows (n bigint primary key, t text)");
+        postgres.create_table();
         Some(postgres)
+    }
+
+    /// Creates the table that [`Self::check`] reads.
+    pub fn create_table(&self) {
+        self.sql("create extension amcheck; create table rows (n bigint primary key, t text)");
     }
 
     /// Runs a statement that may fail.
     fn try_sql(&self, statement: &str) -> Said {
         let psql = ["psql", "-h", "/dev/shm", "-v", "ON_ERROR_STOP=1", "-Atqc"];
-        let exec = ["service", "exec", "db"];
+        let exec = ["service", "exec", self.service];
         let args = [&exec[..], &psql, &[statement]].concat();
         self.lab.skep(1, &args)
     }
@@ -140,7 +156,7 @@ impl<'a> Postgres<'a> {
 
     /// Inserts rows until the load ends, as clients do that try again when they lose their connection.
     pub fn write(&self, load: &Load) {
-        let exec = ["service", "exec", "db"];
+        let exec = ["service", "exec", self.service];
         let psql = ["psql", "-h", "/dev/shm", "-v", "ON_ERROR_STOP=1", "-Atq"];
         while !load.has_ended() {
             let next = load.acked() + 1;
@@ -173,9 +189,10 @@ impl<'a> Postgres<'a> {
         );
         assert_eq!(self.sql(&missing), "0", "of {acked} acknowledged rows");
         let check = ["pg_amcheck", "-h", "/dev/shm", "--heapallindexed", "--all"];
-        let said = self
-            .lab
-            .skep(1, &[&["service", "exec", "db"][..], &check].concat());
+        let said = self.lab.skep(
+            1,
+            &[&["service", "exec", self.service][..], &check].concat(),
+        );
         said.expect_ok("pg_amcheck");
         assert_eq!(said.out, "", "pg_amcheck");
         let failures = "select coalesce(sum(checksum_failures), 0) from pg_stat_database";

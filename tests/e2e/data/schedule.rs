@@ -62,7 +62,29 @@ pub fn a_stacks_volume_is_backed_up_and_comes_back(lab: &Lab) {
     let update = |flags: &[&str]| lab.ok(1, &[&["swarm", "update"], flags].concat());
     let yearly = ["--backup-schedule", "@yearly"];
     let whose = ["--backup-recipient", public.unwrap()];
-    update(&[yearly, whose, ["--backup-to", &path("to")]].concat());
+    let slip = [
+        ["swarm", "update"],
+        yearly,
+        whose,
+        ["--backup-to", &path("slip")],
+    ];
+    let said = lab.skep(1, &slip.concat());
+    said.expect_ok("a directory that does not exist yet");
+    let problem = format!("{} cannot write backups to {}", lab.name(1), path("slip"));
+    assert!(said.err.contains(&problem), "{said}");
+    assert!(lab.skep(1, &["explain"]).out.contains(&problem));
+    let now = ["swarm", "backup", "--now"];
+    lab.skep(1, &now).expect_refusal(1, &["no directory"]);
+    let other = folder.path().join("swarm");
+    fs::create_dir(&other).unwrap();
+    let said = lab.skep(1, &["swarm", "update", "--backup-to", &path("swarm")]);
+    assert_eq!((said.code, said.err.as_str()), (0, ""));
+    let said = lab.skep(1, &now);
+    said.expect_ok("a backup now");
+    let mut files = said.err.split(' ').filter(|word| word.ends_with(".backup"));
+    let of_swarm = files.next().unwrap();
+    assert!(Path::new(of_swarm).is_file(), "{said}");
+    update(&["--backup-to", &path("to")]);
     let first = eventually(CONVERGE, "there is a backup", || {
         backups(&to).pop().ok_or("no file yet")
     });
@@ -122,6 +144,15 @@ pub fn a_stacks_volume_is_backed_up_and_comes_back(lab: &Lab) {
     let newest = backups(&folder.path().join("away")).pop().unwrap();
     let newest = newest.display().to_string();
     let restore = ["volume", "restore", "--stop", "--identity", &path("key")];
+    // A file of the other kind is refused before anything is stopped.
+    lab.skep(1, &[&restore[..], &["shop_data", of_swarm]].concat())
+        .expect_refusal(1, &["one of a swarm", "skep swarm restore"]);
+    lab.skep(
+        1,
+        &["swarm", "restore", "--identity", &path("key"), &newest],
+    )
+    .expect_refusal(1, &["one of a volume", "skep volume restore"]);
+    assert_eq!(lab.all_containers("shop_db"), containers);
     lab.ok(1, &[&restore[..], &["shop_data", &newest]].concat());
     lab.until_running(1, "shop_db", 1);
     assert_eq!(exec("cat /data/text /data/dump"), "precious\nprecious\n");
