@@ -38,7 +38,12 @@ impl Flags {
         let started = Instant::now();
         let limit = Duration::from_nanos(self.wait_timeout.unsigned_abs());
         let volume = volume.to_owned();
-        let response = client.write(Verb::RunBackup(RunBackup { volume })).await?;
+        let response = client.write(Verb::RunBackup(RunBackup { volume })).await;
+        let response = response.map_err(|error| match error.field.as_str() {
+            "verb" => Error::precondition("this manager's version of Skep has no --now")
+                .hint("skep swarm upgrade --check says which hosts to upgrade"),
+            _ => error,
+        })?;
         let mut awaited = statuses(response.object.unwrap_or_default());
         awaited.retain(|(_, status)| status.is_requested());
         let times = awaited.iter().map(|(_, status)| status.due_at_ns);
