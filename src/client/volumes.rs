@@ -214,7 +214,20 @@ impl Client {
             sizes,
             filters: Vec::new(),
         };
-        self.inventory(request).await
+        let (node, unknown) = match (node, self.inventory(request.clone()).await) {
+            (Some(node), Err(error)) if error.code() == Code::NotFound => (node, error),
+            (_, found) => return found,
+        };
+        // Copies on removed nodes are listed only together with those of all nodes.
+        let nodes = Vec::new();
+        let mut all = self.inventory(VolumesRequest { nodes, ..request }).await?;
+        let held = &mut all.volumes.held;
+        held.retain(|held| held.node_id == node || held.node.eq_ignore_ascii_case(node));
+        if held.is_empty() {
+            Err(unknown)
+        } else {
+            Ok(all)
+        }
     }
 
     /// Lists the swarm's records of volumes. Managers of older versions have none.

@@ -50,10 +50,8 @@ async fn remove(ui: &mut Ui, client: &Client, reference: &str) -> Result<()> {
     });
     let (node, name) = split_volume(reference);
     let unknown = match found {
-        Ok((true, held)) if !held.copy().is_some_and(|copy| copy.missing) => {
-            return client.remove_volume(&held).await;
-        }
-        Ok((_, held)) => return discard(ui, client, name, &held.node_id).await,
+        Ok((true, held)) => return client.remove_volume(&held).await,
+        Ok((false, held)) => return discard(ui, client, name, &held.node_id).await,
         Err(error) if error.code() == Code::NotFound => error,
         Err(error) => return Err(error),
     };
@@ -83,7 +81,7 @@ async fn discard(ui: &mut Ui, client: &Client, name: &str, node_id: &str) -> Res
     for warning in &client.change_volume(name, discard).await?.warnings {
         ui.warning(warning);
     }
-    let Some(copy) = copy.filter(|copy| !copy.missing) else {
+    let Some(copy) = copy else {
         return Ok(());
     };
     let node = &copy.hostname;
