@@ -20,7 +20,7 @@ use crate::ui::Ui;
 /// Update a node
 ///
 /// A drain moves the node's tasks to other nodes, and their volumes with them. --dry-run lists these
-/// volumes with their sizes and targets.
+/// volumes with their sizes and targets; it does not plan the tasks.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Availability of the node: active, pause or drain

@@ -156,11 +156,14 @@ impl Moves {
                 (Some(moving), ..) if moving.stage() == Stage::Stranded => {
                     moves.settled.push(stays(&moving.error));
                 }
+                // The failure of an earlier drain, after which the volume stayed on its target.
+                (Some(moving), None, _) if !moving.is_active() && !is_on(record, node.id()) => {}
                 (Some(moving), ..) => {
                     let text = progress(moving, names, with_bytes);
-                    moves.is_active |= moving.is_active();
-                    if !moving.is_active() && moves.trouble.is_none() {
-                        moves.trouble = Some(trouble(node, name, &text, moving));
+                    let is_stuck = !moving.is_active() || fails_on_target(moving);
+                    moves.is_active |= !is_stuck;
+                    if is_stuck && moves.trouble.is_none() {
+                        moves.trouble = Some(trouble(node, record, &text, moving));
                     }
                     moves.pending.insert(name.clone(), text);
                 }
@@ -183,9 +186,14 @@ impl Moves {
     }
 }
 
+fn fails_on_target(moving: &VolumeMove) -> bool {
+    moving.stage() == Stage::Starting && !moving.error.is_empty()
+}
+
 fn progress(moving: &VolumeMove, names: &Names, with_bytes: bool) -> String {
     let (to, task, error) = (names.node(&moving.to_node_id), &moving.task, &moving.error);
     match moving.stage() {
+        _ if fails_on_target(moving) => format!("is on {to}: {error}"),
         Stage::Copying if with_bytes => {
             let bytes = human::bytes(i64::try_from(moving.bytes).unwrap_or(i64::MAX));
             format!("is being copied to {to}: {bytes}")
@@ -202,10 +210,12 @@ fn progress(moving: &VolumeMove, names: &Names, with_bytes: bool) -> String {
     }
 }
 
-fn trouble(node: &Node, name: &str, text: &str, moving: &VolumeMove) -> Error {
+fn trouble(node: &Node, record: &SwarmVolume, text: &str, moving: &VolumeMove) -> Error {
+    let (name, has_left) = (&record.name, !is_on(record, node.id()));
     let node = node.hostname();
     let retry = format!("tasks that mount it keep running on {node}, and the swarm keeps trying");
     let hint = match moving.hint.as_str() {
+        hint if has_left => hint.to_owned(),
         "" => retry,
         hint => format!("{hint}; {retry}"),
     };
@@ -234,7 +244,7 @@ mod tests {
                 stage: stage.into(),
                 automatic,
                 bytes: 5 << 20,
-                error: "no space".into(),
+                error: if stage > Stage::Done { "no space" } else { "" }.into(),
                 hint: "free some".into(),
                 ..VolumeMove::default()
             }),
