@@ -7,6 +7,7 @@ mod stop;
 mod update;
 mod view;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skep_proto::v1::{Event, Node, Service, Task, WatchRequest};
@@ -192,6 +193,12 @@ async fn follow(
     };
     loop {
         let (service, tasks, nodes) = look(client, id).await?;
+        if wait.blocked_since.is_some()
+            && let Some(volume) = awaited_move(client, &tasks).await?
+        {
+            progress.footer(&format!("waiting for volume {volume} to move"));
+            wait.blocked_since = None;
+        }
         if service.is_job() {
             if let Some(said) = rests(&service, waiting.goal) {
                 progress.footer(&said);
@@ -212,6 +219,18 @@ async fn follow(
         }
         pause(&mut events).await;
     }
+}
+
+/// Returns a volume that is being moved while a task that mounts it has no node.
+async fn awaited_move(client: &Client, tasks: &[Task]) -> Result<Option<String>> {
+    let waiting = tasks.iter().filter(|t| t.is_live() && !t.is_placed());
+    let names: BTreeSet<&String> = waiting.flat_map(|task| &task.volumes).collect();
+    if names.is_empty() {
+        return Ok(None);
+    }
+    let mut records = client.volume_records().await?.into_iter();
+    let moving = records.find(|v| v.active_move().is_some() && names.contains(&v.name));
+    Ok(moving.map(|volume| volume.name))
 }
 
 /// Returns why there is nothing to wait for, if the job is stopped or waits for its schedule.
