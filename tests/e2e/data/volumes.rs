@@ -102,6 +102,8 @@ fn volumes_of_all_nodes_are_listed_inspected_and_removed() {
     assert_eq!(nodes_with(&lab, "data-1").len(), 1);
     moves_from_node_to_node(&lab);
     goes_back_from_where_it_does_not_start(&lab);
+    let volume = stays_while_no_node_has_room(&lab);
+    outlives_its_tasks(&lab, &volume);
 
     // A node that does not answer is named, and holds up nobody.
     lab.run(&["cut", "3"]);
@@ -111,7 +113,71 @@ fn volumes_of_all_nodes_are_listed_inspected_and_removed() {
     assert!(said.err.contains(&lab.name(3)), "{said}");
     assert!(said.out.contains("data-"), "{said}");
     assert!(start.elapsed() < NOT_HELD_UP, "{:?}", start.elapsed());
+
+    // Its copy can be given up and removed meanwhile, and is deleted when it returns.
+    let copy = format!("{}/{volume}", lab.name(3));
+    let state = || {
+        lab.ok(
+            1,
+            &[
+                "volume",
+                "inspect",
+                "-f",
+                "{{.State}} {{.Unreachable}}",
+                &copy,
+            ],
+        )
+    };
+    lab.until_node(1, 3, "Status", "Down");
+    assert_eq!(state(), "current true\n");
+    let unanswered = lab.skep(1, &["volume", "abandon", &volume]);
+    unanswered.expect_refusal(1, &["gives up the data", "was not abandoned"]);
+    lab.ok(1, &["volume", "abandon", "--force", &volume]);
+    assert_eq!(state(), "outdated true\n");
+    let said = lab.skep(1, &["volume", "rm", &copy]);
+    said.expect_ok("rm on a node that is down");
+    assert!(said.err.contains("as soon as that node"), "{said}");
     lab.run(&["heal", "3"]);
+    eventually(CONVERGE, "the copy is deleted", || {
+        let nodes = nodes_with(&lab, &volume);
+        nodes.is_empty().then_some(()).ok_or(format!("{nodes:?}"))
+    });
+}
+
+/// Drains the third host while each node has as many tasks of `web` as it may. Returns the volume of
+/// the one that keeps running there.
+fn stays_while_no_node_has_room(lab: &Lab) -> String {
+    lab.ok(1, &["service", "rm", "picky"]);
+    let node = lab.name(3);
+    let filter = format!("node={node}");
+    let volume = lab.ok(
+        1,
+        &["volume", "ls", "-q", "-f", "name=data-", "-f", &filter],
+    );
+    let volume = volume.trim();
+    let drain = |flag| lab.skep(1, &["node", "update", "--availability=drain", flag, &node]);
+    let plan = drain("--dry-run");
+    assert!(
+        plan.out.contains(&format!("volume {volume} (web.")),
+        "{plan}"
+    );
+    drain("--wait").expect_refusal(4, &[&format!("volume {volume} cannot move")]);
+    assert_eq!(lab.containers(&[3], "web").len(), 1);
+    lab.ok(1, &["node", "update", "--availability=active", &node]);
+    volume.to_owned()
+}
+
+/// Stops `web`, whose volume is then neither in use nor pruned.
+fn outlives_its_tasks(lab: &Lab, volume: &str) {
+    lab.ok(1, &["service", "stop", "web"]);
+    assert_eq!(lab.all_containers("web").len(), 0);
+    let pruned = lab.skep(1, &["volume", "prune", "--all", "--force"]);
+    pruned.expect_ok("prune");
+    let kept = format!("{volume}, of the stopped service web.");
+    assert!(
+        pruned.out.is_empty() && pruned.err.contains(&kept),
+        "{pruned}"
+    );
 }
 
 /// Moves a volume between two workers: past the leader, and through it if a firewall is in the way.
