@@ -1,5 +1,5 @@
 //! Migration from Docker Swarm: Skep recreates the services, configs and node labels of a
-//! real swarm, and adopts its volumes.
+//! real swarm.
 
 use std::path::Path;
 
@@ -125,45 +125,5 @@ fn a_docker_swarm_moves_in() {
     assert!(
         said.err.contains("All that the Docker Swarm has is here"),
         "{said}"
-    );
-    keeps_its_data(&lab, &engine);
-}
-
-/// Imports a service whose volume is on the first host, before and after that host has joined.
-fn keeps_its_data(lab: &Lab, engine: &str) {
-    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
-    eventually(CONVERGE, "the second node takes no tasks", || {
-        let said = lab.try_docker(1, &["node", "update", "--availability=pause", &lab.name(2)]);
-        (said.code == 0).then_some(()).ok_or(said.to_string())
-    });
-    let create = "service create --detach --no-resolve-image --stop-grace-period=1s --name=db \
-                  --mount=source=rows,target=/data";
-    lab.docker(1, &[words(create), vec![IMAGE]].concat());
-    let old = lab.until_containers(&[1], "db", 1).remove(0);
-    lab.docker(
-        1,
-        &["exec", &old.id, "sh", "-c", "echo orders >/data/table"],
-    );
-
-    let apply = ["import", "--from-docker", engine, "--apply"];
-    let absent = format!("volume rows is on {}, which has not joined", lab.name(1));
-    lab.skep(2, &apply)
-        .expect_refusal(1, &[&absent, "service db stays stopped"]);
-    lab.skep(2, &words("service start db"))
-        .expect_refusal(1, &["db would start without its data"]);
-
-    let token = lab.ok(2, &words("swarm join-token -q worker"));
-    let manager = format!("{}:2377", lab.ip(2));
-    lab.ok(1, &["swarm", "join", "--token", token.trim(), &manager]);
-    lab.until_node(2, 1, "Status", "Ready");
-    // A second volume of the name leaves only the old task to say which one has the data.
-    lab.docker(2, &words("volume create rows"));
-    lab.ok(2, &apply);
-    lab.docker(1, &words("service rm db"));
-    lab.until_containers(&[1], "db", 0);
-    lab.ok(2, &words("service start db"));
-    assert_eq!(
-        lab.ok(2, &words("service exec db cat /data/table")),
-        "orders\n"
     );
 }

@@ -6,6 +6,7 @@
 mod backups;
 mod compose;
 mod database;
+mod import;
 mod load;
 mod postgres;
 mod schedule;
