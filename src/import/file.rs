@@ -67,6 +67,39 @@ fn each_once<S: Serializer>(ports: &[Port], to: S) -> std::result::Result<S::Ok,
     ports.serialize(to)
 }
 
+/// Entry of a volume's labels that is written as `x-skep.kind`. [`Volume`] is public, so it cannot get a
+/// further field.
+pub(super) const VOLUME_KIND: &str = "x-skep.kind";
+
+/// Writes volumes, each with its [`VOLUME_KIND`].
+fn with_kinds<S: Serializer>(
+    volumes: &BTreeMap<String, Volume>,
+    to: S,
+) -> std::result::Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    #[serde(untagged)]
+    enum Entry {
+        Plain(Volume),
+        Declared {
+            #[serde(flatten)]
+            volume: Volume,
+            #[serde(rename = "x-skep")]
+            skep: BTreeMap<&'static str, Text>,
+        },
+    }
+    to.collect_map(volumes.iter().map(|(key, volume)| {
+        let mut volume = volume.clone();
+        let entry = match volume.labels.remove(VOLUME_KIND) {
+            None => Entry::Plain(volume),
+            Some(kind) => Entry::Declared {
+                volume,
+                skep: [("kind", kind)].into(),
+            },
+        };
+        (key, entry)
+    }))
+}
+
 /// Defines structs of the file whose unset fields are not written.
 macro_rules! section {
     ($(#[$meta:meta])* $name:ident { $($(#[$field_meta:meta])* $field:ident: $kind:ty,)* }) => {
@@ -84,6 +117,7 @@ section! {
         name: String,
         services: BTreeMap<String, Service>,
         networks: BTreeMap<String, Network>,
+        #[serde(serialize_with = "with_kinds")]
         volumes: BTreeMap<String, Volume>,
         configs: BTreeMap<String, Content>,
         secrets: BTreeMap<String, Content>,

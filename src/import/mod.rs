@@ -23,6 +23,7 @@ mod units;
 use skep_proto::{Error, Result};
 
 use file::File;
+pub(crate) use kube::claim;
 use remarks::Remarks;
 
 /// Result of an import.

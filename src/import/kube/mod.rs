@@ -2,6 +2,7 @@
 //! ports, aliases, files and replica counts.
 
 mod allowance;
+pub(crate) mod claim;
 mod container;
 mod data;
 mod environment;
@@ -20,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skep_kube::selector;
+use skep_proto::names::KUBE_DEFAULT_SPACE;
 use skep_proto::{Error, Result};
 
 use super::Imported;
@@ -67,6 +69,12 @@ struct Import {
     remarks: Remarks,
     objects: read::Objects,
     shelf: Shelf,
+    /// Namespace of the objects; `None` if they have several.
+    space: Option<String>,
+    /// Volumes of claims, by namespace.
+    claims: BTreeMap<String, claim::Bindings>,
+    /// Keys of volumes in the file that were chosen freely, by what the volume is.
+    volume_keys: BTreeMap<String, String>,
     made: Vec<ConvertedWorkload>,
     /// Index of `made`; `None` until all workloads are converted.
     index: Option<index::Index>,
@@ -100,6 +108,7 @@ pub fn import(text: &str) -> Result<Imported> {
 pub fn of(mut objects: Vec<Value>) -> Result<Imported> {
     let mut import = Import::default();
     import.name(&objects);
+    import.bind_templates(&objects);
     // Imports data first, then workloads, then the objects that refer to both.
     let is_data = |kind: &str| ["ConfigMap", "Secret"].contains(&kind);
     let rank = |kind: &str| match kind {
@@ -153,8 +162,11 @@ impl Import {
         let spaces: BTreeSet<&str> = spaces.filter(|s| !s.is_empty()).collect();
         let mut names = spaces.iter();
         match (names.next(), names.next()) {
-            (Some(&"default") | None, None) => {}
-            (Some(one), None) => self.file.name = super::units::name(one).to_ascii_lowercase(),
+            (Some(&"default") | None, None) => self.space = Some(KUBE_DEFAULT_SPACE.to_owned()),
+            (Some(one), None) => {
+                self.space = Some((*one).to_owned());
+                self.file.name = super::units::name(one).to_ascii_lowercase();
+            }
             _ => {
                 let all: Vec<&str> = spaces.into_iter().collect();
                 let text = "are one stack here: import them one by one to keep them apart";
@@ -215,8 +227,8 @@ impl Import {
                 Ok(())
             }
             "PersistentVolumeClaim" => {
-                let text = "is made as a volume on each node that has a task with it: size, class \
-                            and access are its driver's";
+                let text = "is a volume on the node of its first task: its size, class and access \
+                            modes have no effect";
                 self.remarks.say(&who, text);
                 Ok(())
             }

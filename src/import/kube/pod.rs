@@ -50,7 +50,7 @@ impl Import {
         let common = Common {
             who,
             pod,
-            volumes: Volumes::new(name, spec, claims),
+            volumes: Volumes::new(kind, name, spec, claims),
             allowance: Allowance::new(who),
         };
         for (name, volume) in common.volumes.idle() {

@@ -58,6 +58,10 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
         "volumeClaimTemplates.spec",
         "a volume is a folder of its node, or what its driver makes of it",
     ),
+    told(
+        "persistentVolumeClaimRetentionPolicy",
+        "volumes stay until skep volume rm deletes them",
+    ),
     // Fields of pods.
     LeftOut {
         key: "dnsPolicy",

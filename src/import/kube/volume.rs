@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_proto::Result;
-use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL};
+use serde_json::Value;
+use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL, KUBE_DEFAULT_SPACE};
+use skep_proto::{Error, Result};
 
-use super::Import;
+use super::claim::{self, Bindings, Owner};
 use super::data::Kind;
 use super::pod::Common;
 use super::types::{Container, Item, PodSpec, Projection, Volume, VolumeMount};
+use super::{Import, word};
 use crate::import::field_use::Field;
 use crate::import::file::{self, File, Mount, Reference, Service, Text};
 use crate::import::units;
@@ -20,6 +22,8 @@ const MOUNTED_PER_BYTE: usize = 32;
 /// Volumes of a pod, with statistics on how they are mounted.
 pub struct Volumes<'a> {
     workload: &'a str,
+    /// Whether the workload has a pod on every node.
+    is_global: bool,
     known: BTreeMap<&'a str, &'a Field<Volume>>,
     /// Names of volume claim templates, which give each task a volume of its own.
     claims: BTreeSet<&'a str>,
@@ -30,7 +34,7 @@ pub struct Volumes<'a> {
 
 impl<'a> Volumes<'a> {
     /// Collects the volumes of a workload's pod and counts their mounts.
-    pub fn new(workload: &'a str, spec: &'a PodSpec, claims: &[&'a str]) -> Self {
+    pub fn new(kind: &str, workload: &'a str, spec: &'a PodSpec, claims: &[&'a str]) -> Self {
         let mut folders: BTreeMap<(&str, &str), usize> = BTreeMap::new();
         let mut times: BTreeMap<&str, usize> = BTreeMap::new();
         for container in spec.containers.iter().chain(&spec.init_containers) {
@@ -42,6 +46,7 @@ impl<'a> Volumes<'a> {
         }
         Self {
             workload,
+            is_global: kind == "DaemonSet",
             known: spec.volumes.iter().map(|v| (&*v.name, v)).collect(),
             claims: claims.iter().copied().collect(),
             folders,
@@ -87,8 +92,11 @@ impl Import {
         for mount in &of.volume_mounts {
             let name = &*mount.name;
             if common.volumes.claims.contains(name) {
-                let made = self.own_volume(common, mount);
-                service.volumes.push(made);
+                let owner = Owner::Template {
+                    set: common.volumes.workload.to_owned(),
+                    name: name.to_owned(),
+                };
+                service.volumes.push(self.claim(common, &owner, mount)?);
                 continue;
             }
             match common.volumes.known.get(name) {
@@ -103,15 +111,100 @@ impl Import {
         Ok(())
     }
 
-    /// Creates a volume per task.
-    fn own_volume(&mut self, common: &Common<'_>, mount: &VolumeMount) -> Mount {
-        let name = format!("{}-{}", common.volumes.workload, mount.name);
-        let made = |key: &str| file::Volume {
-            name: format!("{key}-{{{{.Task.Slot}}}}").into(),
+    /// Returns the namespace of an object that names this one, and the volumes of its claims.
+    fn bindings(&mut self, given: &str) -> (String, &mut Bindings) {
+        let space = match (given, &self.space) {
+            ("", Some(space)) => space.as_str(),
+            ("", None) => KUBE_DEFAULT_SPACE,
+            (given, _) => given,
+        };
+        let bindings = self.claims.entry(space.to_owned());
+        let bindings = bindings.or_insert_with(|| Bindings::new(space));
+        (space.to_owned(), bindings)
+    }
+
+    /// Chooses the volumes of all StatefulSets, which workloads before them in the file may mount.
+    pub(super) fn bind_templates(&mut self, objects: &[Value]) {
+        for object in objects {
+            let templates = object.pointer("/spec/volumeClaimTemplates");
+            for template in templates.and_then(Value::as_array).into_iter().flatten() {
+                let owner = Owner::Template {
+                    set: word(object, "/metadata/name").to_owned(),
+                    name: word(template, "/metadata/name").to_owned(),
+                };
+                // A longer name is refused later, and would be copied for each template.
+                if units::check_given("", word(object, "/metadata/name")).is_ok() {
+                    let (_, bindings) = self.bindings(word(object, "/metadata/namespace"));
+                    bindings.bind(&owner, |_| true);
+                }
+            }
+        }
+    }
+
+    /// Returns the key in the file of the volume that `identity` describes.
+    fn volume_key(&mut self, wanted: &str, identity: String) -> String {
+        let key = self.volume_keys.entry(identity);
+        let key = key.or_insert_with(|| units::free_name(&self.file.volumes, wanted));
+        key.clone()
+    }
+
+    /// Mounts a claim, or a folder of it.
+    fn claim(&mut self, common: &Common<'_>, owner: &Owner, mount: &VolumeMount) -> Result<Mount> {
+        common.allowance.take(owner.name().len())?;
+        let (space, bindings) = self.bindings(&common.pod.metadata.namespace);
+        let source = bindings.bind(owner, |_| true).ok_or_else(|| {
+            let why = format!("its claims {}-N are those of other workloads", owner.name());
+            Error::invalid(common.who, why).hint("give its volumeClaimTemplates other names")
+        })?;
+        let is_of_pod = match owner {
+            Owner::Claim(name) => bindings.template_of(name).is_some(),
+            Owner::Template { .. } => true,
+        };
+        // The stack takes the place of the namespace, but only in names that it makes from keys.
+        let key = source.strip_prefix(&format!("{space}_"));
+        let (key, name) = match key.filter(|_| self.space.is_some() && !is_of_pod) {
+            Some(key) => (key.to_owned(), ""),
+            // With an underscore, which the key of no other claim has unless it has a dot too.
+            None => {
+                let wanted = format!("claim_{}", owner.name());
+                (self.volume_key(&wanted, source.clone()), source.as_str())
+            }
+        };
+        let volume = self.file.volumes.entry(key.clone());
+        let volume = volume.or_insert_with(|| file::Volume {
+            name: name.into(),
             labels: for_group(common),
             ..file::Volume::default()
+        });
+        if common.volumes.is_global {
+            let text = "its pods share no claim: each node has a volume of its own, unless another \
+                        workload mounts the claim too";
+            self.remarks.say(common.who, text);
+        } else {
+            volume
+                .labels
+                .insert(file::VOLUME_KIND.into(), "single".into());
+        }
+        let folder = claim::folder(&mount.sub_path);
+        let separate = match common.volumes.is_whole(&mount.name) {
+            true => "",
+            false => &folder,
         };
-        self.named(common, &name, made, mount)
+        // Earlier imports put no namespace before the volumes of a StatefulSet.
+        let (earlier, now) = match owner {
+            Owner::Claim(_) => (owner.earlier("STACK", separate), format!("STACK_{key}")),
+            Owner::Template { .. } => (owner.earlier(KUBE_DEFAULT_SPACE, separate), source),
+        };
+        if earlier != now {
+            let text = format!(
+                "earlier versions of this import used {earlier} instead: if that has data, keep it \
+                 in the file"
+            );
+            self.remarks.say(&format!("volume {key}"), text);
+        }
+        let mut made = mounted("volume", key.into(), mount);
+        made.volume.subpath = folder.into();
+        Ok(made)
     }
 
     fn mount(
@@ -122,10 +215,6 @@ impl Import {
         service: &mut Service,
     ) -> Result<()> {
         let who = common.who;
-        let plain = |_: &str| file::Volume {
-            labels: for_group(common),
-            ..file::Volume::default()
-        };
         // Each task has a volume of its own, which is removed with it. All containers may write there,
         // whatever their users are.
         let of_task = |key: &str| {
@@ -138,10 +227,8 @@ impl Import {
         };
         let name = format!("{}-{}", common.volumes.workload, mount.name);
         let made = if let Some(claim) = &volume.persistent_volume_claim {
-            let text = "volumes are folders of their nodes: without a driver that shares them, a \
-                        constraint keeps the tasks where the data is";
-            self.remarks.say(who, text);
-            let mut made = self.named(common, &claim.claim_name, plain, mount);
+            let owner = Owner::Claim(claim.claim_name.to_string());
+            let mut made = self.claim(common, &owner, mount)?;
             made.read_only |= *claim.read_only;
             made
         } else if let Some(nfs) = &volume.nfs {
@@ -158,7 +245,8 @@ impl Import {
                 driver_opts: options.map(|(k, v)| (k.to_owned(), v)).into(),
                 ..file::Volume::default()
             };
-            let key = units::name(&format!("{name}-{}", folder(mount)));
+            // Another export is another volume, since the options of a volume cannot change.
+            let key = claim::hashed(&name, &["nfs", &nfs.server, &path, mode]);
             self.file.volumes.entry(key.clone()).or_insert(volume);
             mounted("volume", Text::from(key), mount)
         } else if let Some(path) = &volume.host_path {
@@ -185,16 +273,23 @@ impl Import {
                     let text = format!("{} is on disk, since several mounts share it", mount.name);
                     self.remarks.say(who, text);
                 }
-                let mut made = match is_met {
-                    true => self.named(common, &name, of_task, mount),
-                    false => {
-                        // With an underscore, which no claim has in its name.
-                        let wanted = format!("scratch_{name}-{}", folder(mount));
-                        let key = units::free_name(&self.file.volumes, &wanted);
-                        self.file.volumes.insert(key.clone(), of_task(&key));
-                        mounted("volume", Text::from(key), mount)
-                    }
+                // Unless the whole volume is mounted too, each folder is a volume.
+                let (own, subpath) = match common.volumes.is_whole(&mount.name) {
+                    true => ("", folder(mount)),
+                    false => (folder(mount), ""),
                 };
+                // With an underscore, like those of claims that set their name.
+                let identity = format!("{who}/{}/{own}", mount.name);
+                let key = self.volume_key(&format!("scratch_{name}-{own}"), identity);
+                // A write through Kubernetes' API may change one of the containers that share it and
+                // leave the others, so this name has to stay the same in all versions.
+                let volume = match is_met {
+                    true => of_task(&units::name(&format!("{name}-{own}"))),
+                    false => of_task(&key),
+                };
+                self.file.volumes.insert(key.clone(), volume);
+                let mut made = mounted("volume", Text::from(key), mount);
+                made.volume.subpath = subpath.into();
                 // It begins empty, also where the image has files.
                 made.volume.nocopy = true;
                 made
@@ -204,41 +299,6 @@ impl Import {
         };
         service.volumes.push(made);
         Ok(())
-    }
-
-    /// Mounts a named volume of the stack. An engine mounts a folder of a volume only if it exists
-    /// already, so a folder becomes a volume of its own unless the whole volume is mounted as well.
-    fn named(
-        &mut self,
-        common: &Common<'_>,
-        name: &str,
-        volume: impl Fn(&str) -> file::Volume,
-        mount: &VolumeMount,
-    ) -> Mount {
-        let (folder, is_whole) = (folder(mount), common.volumes.is_whole(&mount.name));
-        let key = match folder.is_empty() || is_whole {
-            true => units::name(name),
-            false => units::name(&format!("{name}-{folder}")),
-        };
-        let made = volume(&key);
-        self.file.volumes.entry(key.clone()).or_insert(made);
-        let mut made = mounted("volume", Text::from(&key), mount);
-        if !folder.is_empty() {
-            let text = match is_whole {
-                true => {
-                    made.volume.subpath = folder.into();
-                    format!(
-                        "the folder {folder} (subPath) of the volume {key} has to be there before \
-                         the first task starts"
-                    )
-                }
-                false => {
-                    format!("the folder {folder} (subPath) of {name} is the volume {key} here")
-                }
-            };
-            self.remarks.say(common.who, text);
-        }
-        made
     }
 
     /// Mounts ConfigMaps and Secrets, as one file per key.

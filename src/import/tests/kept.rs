@@ -126,17 +126,13 @@ fn a_folder_of_a_volume_is_there_when_a_task_starts() {
     assert_ne!(two[0], two[1], "folders of their own");
     let claim = "{name: s, persistentVolumeClaim: {claimName: data}}";
     let (own, said) = mounts(claim, "{name: s, mountPath: /a, subPath: pg/}");
-    assert_eq!(own, ["shop_data-pg:"]);
-    assert_said(
-        &said,
-        "the folder pg (subPath) of data is the volume data-pg here",
-    );
-    let (both, said) = mounts(
+    assert_eq!(own, ["shop_data:pg"]);
+    assert_said(&said, "used STACK_data-pg instead");
+    let (both, _) = mounts(
         claim,
         "{name: s, mountPath: /all}, {name: s, mountPath: /a, subPath: pg}",
     );
     assert_eq!(both, ["shop_data:", "shop_data:pg"]);
-    assert_said(&said, "has to be there before");
     let text = "
 kind: StatefulSet
 metadata: {name: db}
@@ -146,8 +142,53 @@ spec:
 ";
     let (stack, said) = made(System::Kube, text);
     let container = stack.services[0].spec.container().unwrap();
-    assert_eq!(container.mounts[0].source, "db-data-pg-{{.Task.Slot}}");
-    assert_said(&said, "the folder pg (subPath)");
+    assert_eq!(container.mounts[0].source, "db-data-{{.Task.Slot}}");
+    assert_eq!(container.mounts[0].volume_subpath, "pg");
+    assert_said(&said, "used db-data-pg-{{.Task.Slot}} instead");
+}
+
+#[test]
+fn only_mounts_of_the_same_claim_share_a_volume() {
+    let long = "x".repeat(252);
+    let claims = ["data-db-0", "db-data", "web-tmp", "a.b", "a-b"].map(str::to_owned);
+    let claims = claims
+        .into_iter()
+        .chain([1, 2].map(|n| format!("{long}{n}")));
+    let (mut volumes, mut mounts) = (String::new(), String::new());
+    for (n, claim) in claims.enumerate() {
+        volumes += &format!("{{name: v{n}, persistentVolumeClaim: {{claimName: {claim}}}}}, ");
+        mounts += &format!("{{name: v{n}, mountPath: /{n}}}, ");
+    }
+    let objects = |space: &str| {
+        format!(
+            "---
+kind: Deployment
+metadata: {{name: web, namespace: {space}}}
+spec: {{template: {{spec: {{
+  volumes: [{volumes}{{name: tmp, emptyDir: {{}}}}],
+  containers: [{{name: c, image: x, volumeMounts: [{mounts}{{name: tmp, mountPath: /tmp}}]}}]}}}}}}
+---
+kind: StatefulSet
+metadata: {{name: db, namespace: {space}}}
+spec:
+  volumeClaimTemplates: [{{metadata: {{name: data}}}}]
+  template: {{spec: {{containers: [{{name: c, image: x, volumeMounts: [{{name: data, mountPath: /d}}]}}]}}}}
+"
+        )
+    };
+    for (text, count) in [
+        (objects("shop"), 7),
+        (objects("shop") + &objects("bank"), 14),
+    ] {
+        let (stack, _) = made(System::Kube, &text);
+        let containers = stack.services.iter().map(|s| s.spec.container().unwrap());
+        let mounts = containers.flat_map(|container| &container.mounts);
+        let single = mounts.filter(|m| m.volume_kind() == skep_proto::v1::VolumeKind::Single);
+        let first_pod = single.map(|mount| mount.source.replace("{{.Task.Slot}}", "1"));
+        let names: std::collections::BTreeSet<String> = first_pod.collect();
+        assert_eq!(names.len(), count, "{names:?}");
+        assert!(names.contains("shop_db-data-1"), "{names:?}");
+    }
 }
 
 fn ports(stack: &Stack) -> Vec<String> {
