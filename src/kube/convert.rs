@@ -10,7 +10,7 @@ use serde_json::Value;
 use skep_kube::selector::Labels;
 use skep_kube::text;
 use skep_proto::names::{INPUT_ONCE_LABEL, STACK_LABEL};
-use skep_proto::v1::{NetworkSpec, ServiceSpec, TaskSpec, UpdateConfig};
+use skep_proto::v1::{NetworkSpec, ServiceSpec, UpdateConfig};
 use skep_proto::{Error, Result};
 
 use super::kept::collect_words;
@@ -118,6 +118,18 @@ fn bare(object: &Value) -> Value {
         // Hold for what is kept with the object: its revisions, and a template that waits.
         spec.remove("revisionHistoryLimit");
         spec.remove("paused");
+        // These concern the claims, which are objects of their own here.
+        spec.remove("persistentVolumeClaimRetentionPolicy");
+        let templates = spec.get_mut("volumeClaimTemplates");
+        for template in templates
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+        {
+            if let Some(Value::Object(metadata)) = template.get_mut("metadata") {
+                metadata.retain(|field, _| field == "name");
+            }
+        }
     }
     if text(&object, "/kind") == "CronJob" {
         if let Some(Value::Object(job)) = object.pointer_mut("/spec/jobTemplate") {
@@ -161,9 +173,8 @@ pub(super) fn convert(
     };
     watch_updates(&mut made.spec);
     end_input(&mut made.spec, workload);
-    match space {
-        names::DEFAULT => without_stack(&mut made),
-        space => set_apart(&mut made.spec, space),
+    if space == names::DEFAULT {
+        without_stack(&mut made);
     }
     Ok(made)
 }
@@ -195,18 +206,6 @@ fn end_input(spec: &mut ServiceSpec, workload: &Value) {
     if let (true, Some(container)) = (is_once, task.and_then(|task| task.container.as_mut())) {
         let label = INPUT_ONCE_LABEL.to_owned();
         container.labels.insert(label, "true".to_owned());
-    }
-}
-
-/// Puts the namespace before the names of volumes that each pod has for itself: a workload of another
-/// namespace may have the same name.
-fn set_apart(spec: &mut ServiceSpec, space: &str) {
-    let own = format!("{space}_");
-    let containers = spec.task.iter_mut().flat_map(TaskSpec::containers_mut);
-    for mount in containers.flat_map(|container| &mut container.mounts) {
-        if mount.source.contains("{{.Task.Slot}}") && !mount.source.starts_with(&own) {
-            mount.source.insert_str(0, &own);
-        }
     }
 }
 
@@ -378,7 +377,11 @@ mod tests {
         set["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
         let container = set.pointer_mut("/spec/template/spec/containers/0").unwrap();
         container["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
-        let spec = |space: &str| convert(space, &set, &[]).unwrap().spec;
+        let spec = |space: &str| {
+            let mut set = set.clone();
+            set["metadata"]["namespace"] = json!(space);
+            convert(space, &set, &[]).unwrap().spec
+        };
         let source = |spec: &ServiceSpec| spec.container().unwrap().mounts[0].source.clone();
         assert_eq!(source(&spec("default")), "web-data-{{.Task.Slot}}");
         assert_eq!(source(&spec("shop")), "shop_web-data-{{.Task.Slot}}");

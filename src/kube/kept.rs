@@ -20,6 +20,7 @@ use skep_proto::{Code, Error, Result};
 use super::history::History;
 use super::view::template_of;
 use crate::client::{Client, term};
+use crate::import::claim::Sources;
 
 /// Kinds of kept objects that change how workloads run.
 pub(super) const EFFECTIVE: &[&str] = &[
@@ -29,6 +30,8 @@ pub(super) const EFFECTIVE: &[&str] = &[
     "HorizontalPodAutoscaler",
     "PodDisruptionBudget",
 ];
+/// Label of a config with [`Record::volumes`]: lists have the labels, but not the content.
+const VOLUMES_LABEL: &str = "io.skep.kubernetes.volumes";
 /// Maximum concurrent reads of configs.
 const READS_MAX: usize = 16;
 
@@ -42,6 +45,8 @@ pub(super) struct Record {
     pub history: History,
     /// Template that a paused Deployment gets when it is resumed; null if none waits.
     pub waiting: Value,
+    /// Volumes of a claim, or of the claims of a template.
+    pub volumes: Sources,
 }
 
 impl Record {
@@ -60,6 +65,7 @@ impl Record {
             applied,
             history,
             waiting: fields.remove("waiting").unwrap_or_default(),
+            volumes: Sources::new(),
         })
     }
 
@@ -169,6 +175,40 @@ pub(super) async fn list(
     read(client, listed.into_iter()).await
 }
 
+/// Like [`list`] for one namespace, but of objects other than `whole` there are only the name and the
+/// volumes.
+pub(super) async fn outlines(
+    client: &Client,
+    kind: &str,
+    space: &str,
+    whole: &str,
+) -> Result<Vec<Kept>> {
+    let (mut all, mut unread) = (Vec::new(), Vec::new());
+    for config in listed(client, Some(kind), Some(space)).await? {
+        let file = config.file();
+        let name = file.labels.get(KUBE_NAME_LABEL);
+        match name.filter(|name| *name != whole && file.name == config_name(kind, space, name)) {
+            None => unread.push(config),
+            Some(name) => all.push(Kept {
+                meta: config.meta().clone(),
+                record: Record {
+                    object: json!({"kind": kind, "metadata": {"name": name, "namespace": space}}),
+                    volumes: volumes(file),
+                    ..Record::default()
+                },
+            }),
+        }
+    }
+    all.extend(read(client, unread.into_iter()).await?);
+    Ok(all)
+}
+
+fn volumes(file: &FileSpec) -> Sources {
+    let label = file.labels.get(VOLUMES_LABEL);
+    let parsed = label.and_then(|label| serde_json::from_str(label).ok());
+    parsed.unwrap_or_default()
+}
+
 /// Reads one kept object; `space` is empty for a kind without namespaces.
 pub(super) async fn one(
     client: &Client,
@@ -228,7 +268,8 @@ fn of(object: object::Object) -> Option<Kept> {
         return None;
     };
     let file = config.file();
-    let record = Record::parse(&file.data)?;
+    let mut record = Record::parse(&file.data)?;
+    record.volumes = volumes(file);
     let is_as_labelled = [
         (KUBE_LABEL, "/kind"),
         (KUBE_SPACE_LABEL, "/metadata/namespace"),
@@ -255,9 +296,13 @@ pub(super) async fn save(client: &Client, record: &Record, before: Option<&Kept>
     let kind = text(object, "/kind");
     let space = text(object, "/metadata/namespace");
     let name = text(object, "/metadata/name");
+    let mut labels = labels(kind, space, name);
+    if !record.volumes.is_empty() {
+        labels.insert(VOLUMES_LABEL.to_owned(), json!(record.volumes).to_string());
+    }
     let spec = FileSpec {
         name: config_name(kind, space, name),
-        labels: labels(kind, space, name),
+        labels,
         data: record.print().into_bytes(),
         ..FileSpec::default()
     };

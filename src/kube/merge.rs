@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use hyper::body::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use skep_proto::names::STACK_LABEL;
 use skep_proto::v1::{ContainerSpec, EndpointSpec, PortConfig, ServiceSpec, TaskSpec};
 use skep_proto::{Error, Result};
 
@@ -19,32 +18,13 @@ pub(super) fn merged(
     let mut spec = fields(now, before, after)?;
     spec.labels = map(&now.labels, &before.labels, &after.labels);
     let task = |spec: &ServiceSpec| spec.task.clone().unwrap_or_default();
-    let mut merged = of_task(&task(now), &task(before), &task(after))?;
-    if let Some(stack) = after.labels.get(STACK_LABEL) {
-        keep_volumes(&mut merged, &task(now), stack);
-    }
-    spec.task = Some(merged);
+    spec.task = Some(of_task(&task(now), &task(before), &task(after))?);
     let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
     let (now, before, after) = (endpoint(now), endpoint(before), endpoint(after));
     let mut endpoint: EndpointSpec = fields(&now, &before, &after)?;
     endpoint.ports = ports(now.ports, &before.ports, &after.ports);
     spec.endpoint = (endpoint != EndpointSpec::default()).then_some(endpoint);
     Ok(spec)
-}
-
-/// Keeps the volumes that an earlier version named without the stack, because they have the data.
-fn keep_volumes(task: &mut TaskSpec, now: &TaskSpec, stack: &str) {
-    let present = now.containers().flat_map(|container| &container.mounts);
-    let present: BTreeSet<&str> = present.map(|mount| mount.source.as_str()).collect();
-    for mount in task.containers_mut().flat_map(|c| &mut c.mounts) {
-        let earlier = mount.source.strip_prefix(stack);
-        let earlier = earlier.and_then(|rest| rest.strip_prefix('_'));
-        if let Some(earlier) = earlier.filter(|earlier| present.contains(earlier))
-            && !present.contains(mount.source.as_str())
-        {
-            mount.source = earlier.to_owned();
-        }
-    }
 }
 
 fn of_task(now: &TaskSpec, before: &TaskSpec, after: &TaskSpec) -> Result<TaskSpec> {
@@ -175,7 +155,7 @@ fn ports(now: Vec<PortConfig>, before: &[PortConfig], after: &[PortConfig]) -> V
 #[cfg(test)]
 mod tests {
     use skep_proto::v1::service_spec::Mode;
-    use skep_proto::v1::{Companion, Mount, Placement, Platform, Replicated, RestartPolicy};
+    use skep_proto::v1::{Companion, Placement, Platform, Replicated, RestartPolicy};
 
     use super::*;
 
@@ -266,29 +246,6 @@ mod tests {
             ports(of(&[5, 1, 2]), &of(&[1, 2]), &of(&[4, 2, 4, 5, 3])),
             of(&[5, 2, 4, 3])
         );
-    }
-
-    #[test]
-    fn a_volume_with_data_keeps_its_name() {
-        let with = |sources: &[&str]| {
-            let mut spec = spec("db:1", &[], &[]);
-            spec.labels.insert(STACK_LABEL.to_owned(), "shop".into());
-            let task = spec.task.as_mut().unwrap();
-            let mounts = sources.iter().map(|source| Mount {
-                source: (*source).to_owned(),
-                ..Mount::default()
-            });
-            task.container.as_mut().unwrap().mounts = mounts.collect();
-            spec
-        };
-        let sources = |now: &[&str]| {
-            let after = with(&["shop_data", "shop_more"]);
-            let merged = merged(&with(now), &with(&["shop_data"]), &after).unwrap();
-            let mounts = merged.container().unwrap().mounts.clone();
-            mounts.into_iter().map(|m| m.source).collect::<Vec<_>>()
-        };
-        assert_eq!(sources(&["data"]), ["data", "shop_more"]);
-        assert_eq!(sources(&["shop_data"]), ["shop_data", "shop_more"]);
     }
 
     #[test]

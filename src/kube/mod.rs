@@ -9,6 +9,7 @@
 //! between requests but recent lists, for watches that continue them.
 
 mod answer;
+mod claims;
 mod connection;
 mod convert;
 mod exec;

@@ -9,6 +9,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Kind, LoadRequest, LoadResponse, Network, Node, Service, Task};
 use skep_proto::{Code, Result};
 
+use super::claims::{CLAIM, TEMPLATE, Volumes};
 use super::kept::{self, Kept};
 use super::names;
 use crate::client::{Client, term};
@@ -33,6 +34,7 @@ pub(super) struct State {
     pub tasks: BTreeMap<String, Vec<Task>>,
     pub nodes: BTreeMap<String, Node>,
     pub kept: Vec<Kept>,
+    pub volumes: Volumes,
     /// Id of the ingress network, whose addresses are no service's own.
     pub ingress: String,
     /// Resource use of nodes and tasks.
@@ -49,6 +51,7 @@ struct Needs {
     /// Also kept objects; without it, and without services, only those of the kind itself.
     kept: bool,
     load: bool,
+    volumes: bool,
 }
 
 impl Needs {
@@ -82,6 +85,13 @@ impl Needs {
                 services: true,
                 networks: true,
                 kept: true,
+                ..Self::default()
+            },
+            CLAIM => Self {
+                services: true,
+                nodes: true,
+                kept: true,
+                volumes: true,
                 ..Self::default()
             },
             "Pod" | "Event" => Self {
@@ -122,6 +132,7 @@ pub(super) fn sources(kind: &str) -> Vec<Kind> {
         (needs.services, Kind::Service),
         (needs.tasks, Kind::Task),
         (needs.kept, Kind::Config),
+        (needs.volumes, Kind::Volume),
         // Others have only names of nodes.
         (kind == "Node", Kind::Node),
     ];
@@ -140,7 +151,8 @@ impl State {
         let services: usize = services.map(|service| one(service.encoded_len())).sum();
         let nodes = self.nodes.values();
         let nodes: usize = nodes.map(|node| one(node.encoded_len())).sum();
-        tasks + services + nodes + one(self.load.encoded_len())
+        let volumes = self.volumes.count() * OBJECT_BYTES;
+        tasks + services + nodes + volumes + one(self.load.encoded_len())
     }
 
     /// Reads what is needed for objects of `kind` in the namespace `space` (empty: in all). With a
@@ -197,6 +209,9 @@ impl State {
             let nodes = client.nodes(Vec::new()).await?.into_iter();
             state.nodes = nodes.map(|node| (node.id().to_owned(), node)).collect();
         }
+        if needs.volumes {
+            state.volumes = Volumes::read(client, &state.nodes).await?;
+        }
         if needs.networks {
             let networks = client.networks(Vec::new()).await?;
             let ingress = networks.iter().find(|network| network.is_ingress());
@@ -232,6 +247,15 @@ impl State {
             let mut all = kept::list(client, Some("Namespace"), None).await?;
             let space = Some(space).filter(|space| !space.is_empty());
             all.extend(kept::list(client, Some(kind), space).await?);
+            return Ok(all);
+        }
+        if kind == CLAIM {
+            let space = Some(space).filter(|space| !space.is_empty());
+            let mut all = match space.filter(|_| !name.is_empty()) {
+                Some(space) => kept::outlines(client, kind, space, name).await?,
+                None => kept::list(client, Some(kind), space).await?,
+            };
+            all.extend(kept::list(client, Some(TEMPLATE), space).await?);
             return Ok(all);
         }
         let is_namespaced = kinds::named(kind).is_none_or(|kind| kind.is_namespaced);

@@ -36,6 +36,8 @@ const DURATION_MAX: Duration = Duration::from_hours(1);
 /// not read constantly.
 const READ_PAUSE: Duration = Duration::from_millis(100);
 const READ_PAUSES: u32 = 4;
+/// Time between two looks at the version of the World, for volumes, which have no events.
+const POLL: Duration = Duration::from_secs(2);
 
 /// Pointer to an object's unique id.
 const UID: &str = "/metadata/uid";
@@ -57,6 +59,8 @@ struct Watch {
     /// Whether a table's columns have been sent.
     has_columns: bool,
     is_first: bool,
+    /// World version of the last read.
+    version: Option<u64>,
     next_read: Instant,
     /// When the list changes without an event.
     next_change: Option<Instant>,
@@ -120,6 +124,7 @@ pub(super) async fn start(router: &Arc<Router>, call: &Call, place: &ResourcePat
         is_initial,
         has_columns: false,
         is_first: true,
+        version: None,
         next_read: Instant::now(),
         next_change: None,
         end: Instant::now() + duration.min(DURATION_MAX),
@@ -162,12 +167,20 @@ impl Watch {
             }
             // Before the turn, because it fails without a quorum.
             let version = self.router.client().mark().await?.version;
+            let is_polled = self.sources.contains(&Kind::Volume);
+            if is_polled && self.version.replace(version) == Some(version) {
+                self.next_change = Some(Instant::now() + POLL);
+                continue;
+            }
             let limits = self.router.limits().clone();
             let Ok(turn) = timeout_at(self.end, limits.turn()).await else {
                 return Ok(None);
             };
             let lines = self.read(version).await?;
             turn.end();
+            if is_polled {
+                self.next_change = Some(Instant::now() + POLL);
+            }
             if !lines.is_empty() {
                 return Ok(Some(lines));
             }

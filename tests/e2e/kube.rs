@@ -42,6 +42,7 @@ const TOGETHER: &[Story] = &[
 const ALONE: &[Story] = &[
     ("top", nodes::measured),
     ("drain", drain::story),
+    ("claims_drained", stateful::drained),
     ("adoption", containers::adoption),
 ];
 

@@ -1,6 +1,7 @@
 //! The swarm as Kubernetes' objects. What was made by `skep` or Docker's clients is shown as well, by
 //! objects that are derived from its services.
 
+mod claim;
 mod container;
 mod endpoint;
 mod event;
@@ -129,6 +130,7 @@ pub(super) fn each(
         }
         "Node" => state.nodes.values().map(node::object).collect(),
         "Namespace" => kept::namespaces(state),
+        "PersistentVolumeClaim" => claim::objects(state, wanted),
         "Service" => service::objects(state, space),
         "EndpointSlice" => endpoint::slices(state, space),
         "Endpoints" => endpoint::whole(state, space),

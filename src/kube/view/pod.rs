@@ -11,7 +11,7 @@ use skep_proto::v1::{Node, Task, TaskState};
 use super::super::names;
 use super::super::state::State;
 use super::workload::{JOB, Workload};
-use super::{Detail, Wanted, condition, container, object, replicaset, run, template, time};
+use super::{Detail, Wanted, claim, condition, container, object, replicaset, run, template, time};
 
 /// Length of the part of a pod's name that identifies its task.
 const CODE_LEN: usize = 7;
@@ -172,6 +172,9 @@ impl Maker<'_> {
             .unwrap_or_default();
         if let (Value::Object(spec), Some(node)) = (&mut spec, node) {
             spec.insert("nodeName".to_owned(), json!(node.hostname()));
+        }
+        if self.detail == Detail::Whole {
+            claim::add_to_pod(&mut spec, workload, &name);
         }
         let going =
             (!task.wants_to_run() && !task.is_terminal()).then(|| time(task.meta().updated_at_ns));

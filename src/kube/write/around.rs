@@ -14,13 +14,14 @@ use skep_proto::v1::{Meta, Service};
 use skep_proto::{Error, Result};
 
 use super::super::answer::failure;
+use super::super::claims::{CLAIM, mounts};
 use super::super::convert::{ConvertedWorkload, Surrounded, convert, written};
 use super::super::kept::{self, EFFECTIVE, Kept};
 use super::super::merge::merged;
 use super::super::router::Router;
 use super::super::state;
 use super::super::view::Workload;
-use super::{Changed, Draft, workload};
+use super::{Changed, Draft, claim, workload};
 use crate::client::Client;
 
 /// Returns what an object does not do, although it does in Kubernetes. What concerns workloads is
@@ -55,8 +56,8 @@ fn without_effect(object: &Value) -> Option<&'static str> {
              nodes a login"
         }
         "PersistentVolumeClaim" => {
-            "its size, class and access modes have no effect: it is a volume on each node that has \
-             a task with it"
+            "its size, class and access modes have no effect: it is a volume on the node of its \
+             first pod"
         }
         _ => return None,
     })
@@ -120,11 +121,20 @@ pub(super) async fn store(
     )
     .await
     .map_err(fail)?;
+    let is_new_claim = draft.about.kind.kind == CLAIM && now.is_none();
+    if is_new_claim {
+        let created = claim::create(client, draft, &mut record, warnings).await;
+        created.map_err(fail)?;
+    } else if let Some(now) = now {
+        record.volumes.clone_from(&now.record.volumes);
+    }
     if draft.is_dry {
         let meta = now.map_or_else(Meta::default, |now| now.meta.clone());
         return Ok(Changed::Kept(Kept { meta, record }.into()));
     }
-    kept::save(client, &record, now).await.map_err(fail)?;
+    if !is_new_claim {
+        kept::save(client, &record, now).await.map_err(fail)?;
+    }
     Ok(Changed::Written)
 }
 
@@ -269,6 +279,7 @@ pub(super) async fn follow(
         }
         let now = service.spec.clone().unwrap_or_default();
         let mut spec = merged(&now, &before.spec, &after.spec)?;
+        mounts::keep(&mut spec, &own, &service);
         workload::keep_count(&mut spec, &after, &service);
         if spec != now {
             workload::apply(client, spec, Some(&service), is_dry, warnings).await?;

@@ -12,13 +12,14 @@ use skep_proto::v1::{PortMode, RemoveNetwork, RemoveService, ReplaceTask, Servic
 use skep_proto::{Code, Error, Result};
 
 use super::super::answer::{Outcome, failure, json as answered};
+use super::super::claims::CLAIM;
 use super::super::convert::written;
 use super::super::request::{Call, Target, supported};
 use super::super::router::Router;
 use super::super::view::Workload;
 use super::super::{kept, names, state};
 use super::draft::is_outdated;
-use super::{Current, Source, around, find, is_derived, workload};
+use super::{Current, Source, around, claim, find, is_derived, workload};
 use crate::client::{Client, term};
 
 pub(super) async fn delete(
@@ -60,8 +61,22 @@ pub(super) async fn delete(
     let client = router.client();
     match (about.kind.kind, &now.source) {
         _ if is_dry => {}
-        ("Namespace", _) => namespace(client, about).await?,
-        (_, Source::Service(service)) => remove(client, service).await.map_err(fail)?,
+        ("Namespace", _) => Box::pin(namespace(client, about, warnings)).await?,
+        (CLAIM, source) => {
+            let deleted =
+                Box::pin(claim::delete(client, &about.space, &about.name, warnings)).await;
+            deleted.map_err(fail)?;
+            if matches!(source, Source::Derived) {
+                // Its StatefulSet may bring it back with the same uid, and clients would keep waiting.
+                uid = "";
+            }
+        }
+        (_, Source::Service(service)) => {
+            let workload = Workload::of(service);
+            let removal = Box::pin(remove(client, service));
+            let removed = Box::pin(claim::release(client, &workload, removal, warnings));
+            removed.await.map_err(fail)?;
+        }
         (_, Source::Kept(object)) => {
             let old = Some(&object.record.object);
             around::follow(client, &about.space, old, None, false, warnings)
@@ -154,16 +169,25 @@ async fn close(client: &Arc<Client>, about: &Target) -> Result<()> {
 }
 
 /// Removes a namespace with everything in it.
-async fn namespace(client: &Arc<Client>, about: &Target) -> Result<(), Failure> {
+async fn namespace(
+    client: &Arc<Client>,
+    about: &Target,
+    warnings: &mut Vec<String>,
+) -> Result<(), Failure> {
     let space = about.name.as_str();
     if space == names::DEFAULT {
         let message = "namespaces \"default\" is forbidden: this namespace may not be deleted";
         return Err(Failure::new(403, "Forbidden", message));
     }
     let fail = |error: Error| failure(error, about);
-    for service in state::services(client, space).await.map_err(fail)? {
-        remove(client, &service).await.map_err(fail)?;
-    }
+    let workloads = async {
+        for service in state::services(client, space).await? {
+            remove(client, &service).await?;
+        }
+        Ok(())
+    };
+    let deleted = claim::delete_all(client, space, Box::pin(workloads), warnings).await;
+    deleted.map_err(fail)?;
     let mut objects = kept::list(client, None, Some(space)).await.map_err(fail)?;
     let own = kept::one(client, "Namespace", "", space).await;
     objects.extend(own.map_err(fail)?);

@@ -7,8 +7,10 @@ use serde_json::{Value, json};
 use skep_kube::failure::Failure;
 use skep_kube::strict;
 use skep_proto::objects::Identified;
+use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Availability, UpdateNode};
+use skep_proto::v1::{Availability, Kind, Task, UpdateNode, object};
+use skep_proto::{Code, Error, Result};
 
 use super::super::answer::{Outcome, failure, json as answered};
 use super::super::request::{Call, Target};
@@ -66,6 +68,35 @@ async fn drain(client: &Arc<Client>, about: &Target, is_dry: bool) -> Result<(),
                 let done = client.write(Verb::UpdateNode(verb)).await;
                 done.map_err(|e| failure(e, about))?;
             }
+        }
+    }
+    match is_dry {
+        true => Ok(()),
+        false => check_volumes(client, task)
+            .await
+            .map_err(|e| failure(e, about)),
+    }
+}
+
+/// Fails if a task keeps running on its drained node because a volume cannot follow it: the client would
+/// wait for its end without knowing why.
+async fn check_volumes(client: &Client, task: &Task) -> Result<()> {
+    for name in &task.volumes {
+        let volume = match client.get(Kind::Volume, name).await {
+            Err(error) if error.code() == Code::NotFound => continue,
+            found => found?.object,
+        };
+        if let Some(object::Object::Volume(volume)) = volume
+            && let Some(stuck) = volume.r#move
+            && stuck.automatic
+            && stuck.from_node_id == task.node_id
+            && matches!(stuck.stage(), Stage::Blocked | Stage::Failed)
+        {
+            let why = format!(
+                "it keeps running until volume {name} can move: {}",
+                stuck.error
+            );
+            return Err(Error::new(Code::Precondition, why).hint(stuck.hint));
         }
     }
     Ok(())

@@ -2,6 +2,7 @@
 //! the managers, which validate them.
 
 mod around;
+mod claim;
 mod delete;
 mod draft;
 mod evict;
@@ -71,8 +72,8 @@ pub(super) async fn change(router: &Router, call: &Call, place: ResourcePath) ->
         name: place.name,
     };
     match (&call.method, place.part.as_str()) {
-        (_, "scale") => return scale::change(router, call, &about).await,
-        (&Method::POST, "eviction") => return evict::evict(router, call, &about).await,
+        (_, "scale") => return Box::pin(scale::change(router, call, &about)).await,
+        (&Method::POST, "eviction") => return Box::pin(evict::evict(router, call, &about)).await,
         _ => {}
     }
     let verb = match (&call.method, about.name.is_empty()) {
@@ -107,7 +108,7 @@ pub(super) async fn change(router: &Router, call: &Call, place: ResourcePath) ->
             answered(200, &shown(router, call, &about, changed).await?)
         }
         "patch" => patched(router, call, &about, &mut warnings).await?,
-        _ => delete::delete(router, call, &about, &mut warnings).await?,
+        _ => Box::pin(delete::delete(router, call, &about, &mut warnings)).await?,
     };
     Ok(answer::warn(answer, &warnings))
 }
@@ -197,7 +198,8 @@ async fn find(router: &Router, about: &Target) -> Result<Option<Current>, Failur
     }))
 }
 
-/// Writes a draft over the present object.
+/// Writes a draft over the present object. The futures are boxed because an unoptimised build copies them
+/// into the frames of all callers, which overflows the stack.
 async fn store(
     router: &Router,
     draft: &Draft,
@@ -205,21 +207,23 @@ async fn store(
     warnings: &mut Vec<String>,
 ) -> Result<Changed, Failure> {
     match (draft.about.kind.kind, now.map(|now| &now.source)) {
-        ("Node", Some(Source::Node(node))) => node::store(router, draft, node, warnings).await,
+        ("Node", Some(Source::Node(node))) => {
+            Box::pin(node::store(router, draft, node, warnings)).await
+        }
         ("Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod", source) => {
             let service = match source {
                 None => None,
                 Some(Source::Service(service)) => Some(service.as_ref()),
                 Some(_) => return Err(is_derived(&draft.about)),
             };
-            workload::store(router, draft, service, warnings).await
+            Box::pin(workload::store(router, draft, service, warnings)).await
         }
         (_, source) => {
             let kept = match source {
                 Some(Source::Kept(kept)) => Some(kept.as_ref()),
                 _ => None,
             };
-            around::store(router, draft, kept, warnings).await
+            Box::pin(around::store(router, draft, kept, warnings)).await
         }
     }
 }

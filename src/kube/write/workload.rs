@@ -13,7 +13,7 @@ use skep_proto::objects::{Filed, Identified};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     CreateFile, CreateNetwork, CreateService, Kind, RemoveFile, ResolveImageRequest, Service,
-    ServiceSpec, UpdateFile, UpdateService, object,
+    ServiceSpec, TaskSpec, UpdateFile, UpdateService, VolumeKind, object,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -25,7 +25,7 @@ use super::super::merge::merged;
 use super::super::router::Router;
 use super::super::view::{Workload, is_paused, template_of};
 use super::around::remarks;
-use super::{Changed, Draft, pause, pull};
+use super::{Changed, Draft, claim, pause, pull};
 use crate::client::{Client, term};
 use crate::stack::FileOf;
 
@@ -106,13 +106,17 @@ pub(super) async fn store(
     let known: BTreeSet<String> = known.into_iter().flatten().collect();
     let remarks = remarks(&after, object, &around).into_iter();
     warnings.extend(remarks.filter(|remark| !known.contains(remark)));
-    let mut spec = match now.and_then(|service| service.spec.as_ref()) {
-        Some(now) => merged(now, &before.spec, &after.spec).map_err(fail)?,
-        None => match scheduled(client, space, object).await.map_err(fail)? {
-            Some(like) => run_of(client, &like, &after).await.map_err(fail)?,
-            None => after.spec.clone(),
-        },
+    let like = match now {
+        Some(_) => None,
+        None => scheduled(client, space, object).await.map_err(fail)?,
     };
+    let mut spec = match (now.and_then(|service| service.spec.as_ref()), &like) {
+        (Some(now), _) => merged(now, &before.spec, &after.spec).map_err(fail)?,
+        (None, Some(like)) => run_of(client, like, &after).await.map_err(fail)?,
+        (None, None) => after.spec.clone(),
+    };
+    let mounted = claim::mount(client, draft, object, &mut spec, now.or(like.as_ref())).await;
+    warnings.extend(mounted.map_err(fail)?);
     let mut again = Vec::new();
     if let Some(now) = now {
         keep_count(&mut spec, &after, now);
@@ -193,6 +197,33 @@ pub(super) fn keep_count(spec: &mut ServiceSpec, after: &ConvertedWorkload, now:
 
 /// Writes the spec, or asks for its effect in a dry run.
 pub(super) async fn apply(
+    client: &Arc<Client>,
+    mut spec: ServiceSpec,
+    now: Option<&Service>,
+    is_dry: bool,
+    warnings: &mut Vec<String>,
+) -> Result<Changed> {
+    match write(client, spec.clone(), now, is_dry, warnings).await {
+        // Some managers have an earlier version.
+        Err(error)
+            if error.code() == Code::Precondition && error.field.ends_with("volume_kind") =>
+        {
+            let containers = spec.task.iter_mut().flat_map(TaskSpec::containers_mut);
+            for mount in containers.flat_map(|container| &mut container.mounts) {
+                mount.set_volume_kind(VolumeKind::Unspecified);
+            }
+            warnings.push(format!(
+                "claims do not keep their pods on one node: {}; apply the workload again after the \
+                 upgrade",
+                error.message
+            ));
+            write(client, spec, now, is_dry, warnings).await
+        }
+        done => done,
+    }
+}
+
+async fn write(
     client: &Arc<Client>,
     spec: ServiceSpec,
     now: Option<&Service>,

@@ -1,4 +1,4 @@
-//! A StatefulSet: its pods keep their names, and what they have stored.
+//! A StatefulSet and claims: pods keep their names and their data, which goes only with its claim.
 
 use crate::kube::cluster::{Cluster, DEADLINE};
 use crate::lab::IMAGE;
@@ -28,12 +28,33 @@ spec:
       containers:
       - name: db
         image: IMAGE
-        volumeMounts: [{name: data, mountPath: /data}, {name: papers, mountPath: /papers}]
+        volumeMounts: [{name: data, mountPath: /data}, {name: papers, mountPath: /papers, subPath: db}]
       volumes: [{name: papers, persistentVolumeClaim: {claimName: papers}}]
   volumeClaimTemplates:
   - metadata: {name: data}
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
 "#;
+
+/// Reads the claim of one pod, and the whole claim of which the pods mount a folder.
+const READER: &str = r#"
+apiVersion: batch/v1
+kind: Job
+metadata: {name: reader}
+spec:
+  template:
+    spec:
+      restartPolicy: Never
+      containers:
+      - name: reader
+        image: IMAGE
+        command: [cat, /data/note, /papers/db/note]
+        volumeMounts: [{name: data, mountPath: /data}, {name: papers, mountPath: /papers}]
+      volumes:
+      - {name: data, persistentVolumeClaim: {claimName: data-db-1}}
+      - {name: papers, persistentVolumeClaim: {claimName: papers}}
+"#;
+
+const NODE: &str = r"jsonpath={.metadata.annotations.volume\.kubernetes\.io/selected-node}";
 
 pub fn story(cluster: &Cluster) {
     let file = cluster.manifest(&DB.replace("IMAGE", IMAGE));
@@ -69,8 +90,57 @@ pub fn story(cluster: &Cluster) {
         let is_it = found.contains(&address);
         is_it.then_some(()).ok_or(format!("{address}: {found}"))
     });
-    let claim = cluster.ok(&["get", "pvc", "papers", "--no-headers"]);
-    assert!(claim.contains("Bound"), "{claim}");
+    assert_eq!(inside("db-0", "cat /papers/note"), "db-1");
+    let node = cluster.ok(&["get", "pod", "db-1", "-o", "jsonpath={.spec.nodeName}"]);
+    cluster.until(&["get", "pvc", "data-db-1", "-o", NODE], &node);
+    let described = cluster.ok(&["describe", "pvc", "data-db-1"]);
+    let used = described.lines().find(|line| line.starts_with("Used By:"));
+    assert!(
+        used.is_some_and(|line| line.ends_with(" db-1")),
+        "{described}"
+    );
+
+    cluster.ok(&["delete", "statefulset", "db"]);
+    let claims = [
+        "get",
+        "pvc",
+        "-l",
+        "app=db",
+        "-o",
+        "jsonpath={.items[*].metadata.name}",
+    ];
+    assert_eq!(cluster.ok(&claims), "data-db-0 data-db-1");
+    let reader = cluster.manifest(&READER.replace("IMAGE", IMAGE));
+    cluster.ok(&["apply", "-f", &reader]);
+    let complete = "--for=condition=complete";
+    cluster.ok(&["wait", complete, "job/reader", "--timeout=300s"]);
+    assert_eq!(cluster.ok(&["logs", "job/reader"]), "db-1\ndb-1");
+    cluster.ok(&["delete", "-f", &reader]);
+
+    cluster.ok(&["delete", "pvc", "-l", "app=db"]);
+    cluster.ok(&["delete", "pvc", "papers"]);
+    cluster.ok(&["apply", "-f", &file]);
+    cluster.rolled_out("statefulset/db");
+    assert_eq!(inside("db-1", "find /data /papers -type f"), "");
     cluster.ok(&["delete", "-f", &file]);
+    cluster.ok(&["delete", "pvc", "-l", "app=db"]);
     assert_eq!(cluster.services("db"), "");
+}
+
+/// Drains the node that has the claims of both pods.
+pub fn drained(cluster: &Cluster) {
+    let file = cluster.manifest(&DB.replace("IMAGE", IMAGE));
+    cluster.ok(&["apply", "-f", &file]);
+    cluster.rolled_out("statefulset/db");
+    let inside = |line: &str| cluster.ok(&["exec", "db-1", "--", "sh", "-c", line]);
+    inside("echo own >/data/note; echo shared >/papers/note");
+    let claim = ["get", "pvc", "papers", "-o", NODE];
+    let first = cluster.ok(&claim);
+    cluster.ok(&["drain", &first, "--ignore-daemonsets", "--timeout=300s"]);
+    cluster.rolled_out("statefulset/db");
+    assert_eq!(inside("cat /data/note /papers/note"), "own\nshared");
+    assert_ne!(cluster.ok(&claim), first);
+    cluster.ok(&["uncordon", &first]);
+    cluster.ok(&["delete", "-f", &file]);
+    cluster.ok(&["delete", "pvc", "-l", "app=db"]);
 }

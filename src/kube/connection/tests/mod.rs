@@ -1,6 +1,7 @@
 //! Bytes of clients on the product's own listener, and what it answers: Kubernetes' status codes and
 //! reasons.
 
+mod claims;
 mod conflicts;
 mod endpoints;
 mod lists;

@@ -23,8 +23,8 @@ use skep_proto::transport::{Behalf, Caller, Credentials, Origin, Peer, PeerRole}
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Change, CheckNetworksResponse, ContextGrant, ContextRole, EndManagerRequest, LoadRequest,
-    LoadResponse, LogsRequest, LogsResponse, Reach, Reachability, RecordContext, TaskState,
-    Transaction, WriteRequest, WriteResponse,
+    LoadResponse, LogsRequest, LogsResponse, Node, Reach, Reachability, RecordContext,
+    ReportedVolume, TaskState, Transaction, WriteRequest, WriteResponse,
 };
 use skep_proto::{Error, Result};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -308,6 +308,20 @@ impl Swarm {
             origin: Origin::default(),
         };
         Client::inside_for(Some(behalf), self.daemon.clone(), DEADLINE)
+    }
+
+    /// Has the node report that its engine has a volume.
+    pub fn report_volume(&self, name: &str) {
+        let mut parts = self.memory.lock();
+        let host = parts.0.nodes().find(|node| node.hostname() == "host");
+        let mut host = Node::clone(host.unwrap());
+        let description = host.description.get_or_insert_default();
+        description.volumes.get_or_insert_default().volumes = vec![ReportedVolume {
+            name: name.to_owned(),
+            id: "engine:1".to_owned(),
+            ..ReportedVolume::default()
+        }];
+        self.memory.apply(&mut parts, vec![put(host)]);
     }
 
     pub async fn connect(&self) -> UnixStream {

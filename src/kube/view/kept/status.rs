@@ -29,7 +29,6 @@ struct Around<'a> {
 /// Adds the status to objects of kinds that have one, and the fields that Kubernetes sets there.
 pub(super) fn fill(kind: &str, objects: &mut [Value], state: &State) {
     let status: fn(&Value, &Around<'_>) -> Value = match kind {
-        "PersistentVolumeClaim" => claim,
         "HorizontalPodAutoscaler" => scaler,
         "PodDisruptionBudget" => budget,
         _ => return,
@@ -51,23 +50,6 @@ pub(super) fn fill(kind: &str, objects: &mut [Value], state: &State) {
 fn or_default(object: &Value, name: &str, default: Value) -> Value {
     let given = object.pointer(&format!("/spec/{name}"));
     given.cloned().unwrap_or(default)
-}
-
-/// A claim is a volume on each node that has a task with it.
-fn claim(claim: &Value, _: &Around<'_>) -> Value {
-    let of = |pointer| text(claim, pointer);
-    let volume = format!("{}_{}", of("/metadata/namespace"), of("/metadata/name"));
-    json!({
-        "spec": {
-            "volumeName": or_default(claim, "volumeName", json!(volume)),
-            "volumeMode": or_default(claim, "volumeMode", json!("Filesystem")),
-        },
-        "status": object([
-            ("phase", json!("Bound")),
-            ("accessModes", or_default(claim, "accessModes", Value::Null)),
-            ("capacity", or_default(claim, "resources/requests", Value::Null)),
-        ]),
-    })
 }
 
 fn scaler(scaler: &Value, around: &Around<'_>) -> Value {

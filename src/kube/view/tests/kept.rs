@@ -1,7 +1,10 @@
 //! Tests of the status of objects that are kept.
 
-use skep_proto::v1::{Load, LoadPoint, LoadResponse, ResourceLimits, ResourceRequirements};
+use skep_proto::v1::{
+    Load, LoadPoint, LoadResponse, ResourceLimits, ResourceRequirements, SwarmVolume, VolumeCopy,
+};
 
+use super::super::super::claims::Volumes;
 use super::super::super::convert::convert;
 use super::*;
 
@@ -56,6 +59,31 @@ fn a_claim_names_its_volume() {
         let mounts = &made.container().unwrap().mounts;
         assert_eq!(mounts[0].source, format!("{space}_own"));
     }
+}
+
+#[test]
+fn a_claim_is_lost_with_the_copy_that_has_its_data() {
+    let kind = "PersistentVolumeClaim";
+    let shown = |node_id: &str, missing: bool| {
+        let mut state = with(kind, json!({}));
+        let volume = SwarmVolume {
+            name: "shop_own".to_owned(),
+            copies: vec![VolumeCopy {
+                node_id: node_id.to_owned(),
+                hostname: "former".to_owned(),
+                missing,
+                ..VolumeCopy::default()
+            }],
+            ..SwarmVolume::default()
+        };
+        state.volumes = Volumes::new([volume].into_iter(), &state.nodes);
+        let claim = one(kind, &state);
+        let node = "/metadata/annotations/volume.kubernetes.io~1selected-node";
+        format!("{} {}", text(&claim, "/status/phase"), text(&claim, node))
+    };
+    assert_eq!(shown("n1", false), "Bound host1");
+    assert_eq!(shown("n1", true), "Lost host1");
+    assert_eq!(shown("removed", false), "Lost former");
 }
 
 #[test]
