@@ -55,6 +55,12 @@ fn run(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
         }
         Some(Action::UseCopy(asked)) => with_copy(world, found()?, &asked.node)?,
         Some(Action::Adopt(asked)) => adopted(world, name, asked)?,
+        // A claim's volume has no record if no task has mounted it since an upgrade.
+        Some(Action::Discard(asked))
+            if asked.when_unused && world.nodes_reporting(name).next().is_some() =>
+        {
+            discarded(context, &known_or_new(world, name)?, asked)?
+        }
         Some(Action::Discard(asked)) => discarded(context, found()?, asked)?,
         Some(Action::NoteBackup(backup)) => with_backup(context, found()?, backup)?,
     };
