@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use skep_core::testing::{SECOND, host, joiner};
+use skep_core::state::{SlotKey, World};
+use skep_core::testing::{self, SECOND, host, joiner};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Availability, GenericResource, Node, NodeDescription, NodeLost, NodeSeen, NodeState,
-    RegisterNode, RemoveNode, ReportStatuses, Role, Service, SetStopped, TaskState, UpdateNode,
-    write_request::Verb,
+    Availability, CreateService, GenericResource, Node, NodeDescription, NodeLost, NodeSeen,
+    NodeState, RaiseLevel, RegisterNode, RemoveNode, ReportStatuses, Role, Service, SetStopped,
+    Task, TaskState, UpdateNode, UpdateService, write_request::Verb,
 };
 
-use crate::operator;
+use crate::disks::Disks;
 use crate::swarm::{Dice, Swarm};
 use crate::worker::Worker;
+use crate::{operator, volumes};
 
 const STEPS: u64 = 40;
 const NODES: u64 = 4;
@@ -27,11 +29,30 @@ pub fn run(seed: u64) {
     history.heal();
 }
 
+/// Runs a history in which all services have volumes. Every fourth begins at a level without them.
+/// Returns how many tasks started on acknowledged data.
+pub fn run_with_volumes(seed: u64) -> u64 {
+    let mut history = History::new(seed);
+    history.has_volumes = true;
+    let upgrade_at = if seed % 4 == 1 { STEPS } else { 0 };
+    for step in 0..3 * STEPS {
+        if step == upgrade_at {
+            history.upgrade();
+        }
+        history.step();
+    }
+    history.heal();
+    history.swarm.oracle.checked
+}
+
 struct History {
     dice: Dice,
     swarm: Swarm,
     workers: BTreeMap<String, Worker>,
     joined: u64,
+    has_volumes: bool,
+    /// Disks of hosts whose nodes were removed, and that may join again.
+    retired: Vec<Disks>,
 }
 
 fn node_id(n: u64) -> String {
@@ -45,6 +66,8 @@ impl History {
             swarm: Swarm::new(seed),
             workers: BTreeMap::new(),
             joined: 0,
+            has_volumes: false,
+            retired: Vec::new(),
         };
         for _ in 0..NODES {
             history.join();
@@ -72,19 +95,65 @@ impl History {
             false,
         );
         assert!(self.swarm.world.node(&id).is_some(), "a node may join");
-        self.workers.insert(id.clone(), Worker::default());
+        let mut worker = Worker::default();
+        if self.has_volumes && self.dice.percent(70) {
+            worker.disks = self.retired.pop().unwrap_or_default();
+        }
+        self.workers.insert(id.clone(), worker);
         let seen = self.seen(&id);
         self.swarm.commit(vec![seen], false);
     }
 
+    /// Raises the level to the one with volumes, which replaces no task that runs.
+    fn upgrade(&mut self) {
+        self.swarm.commit(Vec::new(), false);
+        let running = |world: &World| -> Vec<String> {
+            let is_alone = |task: &Task| {
+                world
+                    .tasks_in_slot(&SlotKey::of(task))
+                    .filter(|t| t.is_live())
+                    .count()
+                    == 1
+            };
+            let tasks = world
+                .tasks()
+                .filter(|t| t.is_live() && t.state() == TaskState::Running && is_alone(t));
+            // Services that share a name by slot have had separate volumes, of which one remains.
+            let tasks = tasks.filter(|task| {
+                !world
+                    .service(&task.service_id)
+                    .is_some_and(|s| volumes::is_bound(s))
+            });
+            tasks.map(|task| task.id().to_owned()).collect()
+        };
+        let before = running(&self.swarm.world);
+        self.swarm
+            .commit(vec![Verb::RaiseLevel(RaiseLevel { level: 3 })], false);
+        for id in before {
+            assert!(
+                self.swarm.task(&id).is_live(),
+                "the upgrade replaces task {id}"
+            );
+        }
+    }
+
+    /// Returns the node's description with its volumes, if these have changed.
+    fn described(&self, id: &str) -> Option<NodeDescription> {
+        let known = self.swarm.world.node(id)?.description.clone()?;
+        let volumes = Some(self.workers.get(id)?.disks.report());
+        (self.swarm.world.knows_volumes() && known.volumes != volumes)
+            .then_some(NodeDescription { volumes, ..known })
+    }
+
     fn seen(&mut self, id: &str) -> Verb {
         let now = self.swarm.now;
+        let description = self.described(id);
         let worker = self.workers.entry(id.to_owned()).or_default();
         worker.connected = true;
         Verb::NodeSeen(NodeSeen {
             node_id: id.to_owned(),
             addr: "10.0.0.1".to_owned(),
-            description: None,
+            description,
             running: worker.reports(now, true),
         })
     }
@@ -106,6 +175,9 @@ impl History {
         if self.dice.percent(40) {
             verbs.extend(operator::act(&self.swarm.world, &mut self.dice));
         }
+        if self.has_volumes {
+            self.use_volumes(&mut verbs);
+        }
         if self.dice.percent(25) {
             verbs.extend(self.trouble());
         }
@@ -113,12 +185,42 @@ impl History {
         verbs.extend(self.reports());
         let lost = self.dice.percent(4);
         self.swarm.commit(verbs, lost);
-        self.workers
-            .retain(|id, _| self.swarm.world.node(id).is_some());
+        let removed = self
+            .workers
+            .extract_if(.., |id, _| self.swarm.world.node(id).is_none());
+        self.retired.extend(removed.map(|(_, worker)| worker.disks));
         if lost {
             self.workers.values_mut().for_each(Worker::forget_said);
         } else if self.dice.percent(8) {
             self.swarm.elect();
+        }
+    }
+
+    /// Gives the services in `verbs` volumes, and adds requests about these and the leader's reports.
+    fn use_volumes(&mut self, verbs: &mut Vec<Verb>) {
+        let (world, dice) = (&self.swarm.world, &mut self.dice);
+        for verb in verbs.iter_mut() {
+            match verb {
+                Verb::CreateService(CreateService { spec: Some(spec) }) => {
+                    if dice.percent(50) {
+                        *spec = testing::spec(&spec.name);
+                    }
+                    volumes::mount(dice, spec, world.knows_volumes());
+                }
+                Verb::UpdateService(UpdateService {
+                    spec: Some(spec),
+                    reset_homes,
+                    ..
+                }) if reset_homes.is_empty() && dice.percent(15) => {
+                    volumes::mount(dice, spec, world.knows_volumes());
+                }
+                Verb::ScaleService(scale) if dice.percent(60) => scale.replicas %= 2,
+                _ => {}
+            }
+        }
+        verbs.extend(volumes::lead(world, &mut self.workers, dice, 8));
+        if dice.percent(20) {
+            verbs.extend(volumes::act(world, &mut self.workers, dice));
         }
     }
 
@@ -157,7 +259,7 @@ impl History {
             if worker.connected {
                 worker.assign(&self.swarm.world, id);
             }
-            worker.work(&mut self.dice, failing);
+            worker.work(&mut self.dice, failing, &mut self.swarm.oracle);
         }
     }
 
@@ -173,6 +275,14 @@ impl History {
                 }));
             }
         }
+        let connected = self.workers.iter().filter(|(_, worker)| worker.connected);
+        verbs.extend(connected.filter_map(|(id, _)| {
+            Some(Verb::NodeSeen(NodeSeen {
+                node_id: id.clone(),
+                description: Some(self.described(id)?),
+                ..NodeSeen::default()
+            }))
+        }));
         verbs
     }
 
@@ -194,7 +304,12 @@ impl History {
             }));
         }
         for service in self.swarm.world.services() {
-            let spec = operator::modest(&service.spec.clone().unwrap_or_default());
+            let mut spec = operator::modest(&service.spec.clone().unwrap_or_default());
+            // Two volumes may be on different nodes.
+            let container = spec.task.as_mut().and_then(|task| task.container.as_mut());
+            container
+                .into_iter()
+                .for_each(|container| container.mounts.truncate(1));
             verbs.push(operator::update(service, Some(spec)));
             verbs.push(Verb::SetStopped(SetStopped {
                 service: service.id().to_owned(),
@@ -211,13 +326,32 @@ impl History {
         let verbs = paused.collect();
         self.swarm.commit(verbs, false);
         // A single worker may idle for a step or two, but not all workers for this many steps.
-        let mut quiet = 0;
+        let (mut quiet, mut idle) = (0, 0);
         for _ in 0..HEAL_STEPS_MAX {
             self.swarm.now += SECOND / 4;
+            let world = &self.swarm.world;
+            let mut verbs = volumes::lead(world, &mut self.workers, &mut self.dice, 0);
+            verbs.extend(volumes::tidy(world));
+            verbs.extend(
+                world
+                    .services()
+                    .filter(|_| self.has_volumes)
+                    .filter_map(|s| operator::resume(s)),
+            );
             self.work(0);
-            let verbs = self.reports();
+            verbs.extend(self.reports());
             let said = !verbs.is_empty();
             let decided = self.swarm.commit(verbs, false);
+            // Skips the minutes for which a move that failed stays on record.
+            let later = self
+                .swarm
+                .last
+                .wake_at
+                .filter(|at| *at > self.swarm.now + 60 * SECOND);
+            idle = if said || decided { 0 } else { idle + 1 };
+            if let Some(at) = later.filter(|_| self.has_volumes && idle > 20) {
+                self.swarm.now = at;
+            }
             let rests = !said && !decided && self.swarm.last.wake_at.is_none();
             quiet = if rests { quiet + 1 } else { 0 };
             if quiet > 20 {
@@ -271,7 +405,9 @@ impl History {
                 self.job_is_well(service);
                 continue;
             }
-            let wanted = if service.is_global() {
+            let wanted = if service.is_global() && volumes::confine(world, service) {
+                1
+            } else if service.is_global() {
                 u64::try_from(world.node_count()).unwrap()
             } else {
                 service.replicas()

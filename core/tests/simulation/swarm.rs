@@ -12,6 +12,9 @@ use skep_proto::v1::{
     Boundary, Change, Cluster, ClusterSpec, Rebalance, Transaction, change, write_request::Verb,
 };
 
+use crate::disks::Oracle;
+use crate::volumes;
+
 /// Time at which a history begins.
 const START: Nanos = 1_000_000 * SECOND;
 
@@ -43,6 +46,7 @@ pub struct Swarm {
     /// Number of the last log entry, which its seeds are derived from.
     entry: u64,
     trace: bool,
+    pub oracle: Oracle,
 }
 
 impl Deref for Swarm {
@@ -79,6 +83,7 @@ impl Swarm {
             swarm,
             entry: seed << 20,
             trace: std::env::var("SKEP_TRACE").is_ok(),
+            oracle: Oracle::default(),
         }
     }
 
@@ -91,7 +96,11 @@ impl Swarm {
         for (i, verb) in verbs.into_iter().enumerate() {
             let said = self.trace.then(|| format!("{verb:?}"));
             self.seed = self.entry.wrapping_mul(1_000_003).wrapping_add(i as u64);
+            let given_up = volumes::given_up(&self.world, &verb);
             let done = self.execute(verb);
+            for name in given_up.iter().filter(|_| done.is_ok() && !lost) {
+                self.oracle.give_up(name);
+            }
             if let Some(mut said) = said {
                 said.truncate(300);
                 let refused = done.as_ref().err();
@@ -106,6 +115,17 @@ impl Swarm {
         let decision = self.step().clone();
         for reason in &decision.reasons {
             self.tell(format_args!("  {reason}"));
+        }
+        if self.trace {
+            let volumes = decision
+                .changes
+                .iter()
+                .chain(&entry)
+                .filter_map(|c| match &c.change {
+                    Some(change::Change::Put(object)) => self.world.volume(object.id()),
+                    _ => None,
+                });
+            volumes.for_each(|volume| self.tell(format_args!("  {volume:?}")));
         }
         self.check();
         let decided = !decision.changes.is_empty();
@@ -127,6 +147,7 @@ impl Swarm {
                 "a follower has another world"
             );
         }
+        self.oracle.observe(&self.swarm.world);
         decided
     }
 
@@ -142,8 +163,8 @@ impl Swarm {
         });
         assert!(
             words_only,
-            "a new leader decides otherwise: {:?}",
-            decision.reasons
+            "a new leader decides otherwise: {:?} {:?}",
+            decision.reasons, decision.changes
         );
         self.planner = Planner::new(&self.world);
     }

@@ -3,17 +3,40 @@
 
 use std::collections::BTreeMap;
 
+use skep_core::state::service::name_on;
 use skep_core::state::{Nanos, World};
 use skep_proto::objects::Identified;
-use skep_proto::v1::{TaskReport, TaskState, TaskStatus};
+use skep_proto::v1::{Task, TaskReport, TaskState, TaskStatus};
 
+use crate::disks::{Disks, Oracle};
 use crate::swarm::Dice;
+
+/// Returns the names of a task's volumes, as its host derives them.
+fn mounted(world: &World, task: &Task) -> Vec<String> {
+    let service = world.service(&task.service_id);
+    let Some((service, node)) = service.zip(world.node(&task.node_id)) else {
+        return task.volumes.clone();
+    };
+    let spec = service
+        .template(task.template_version)
+        .and_then(|t| t.task.as_ref());
+    let mounts = spec
+        .into_iter()
+        .flat_map(|spec| spec.containers())
+        .flat_map(|c| &c.mounts);
+    mounts
+        .filter_map(|mount| name_on(service, task.slot, node, &mount.source))
+        .collect()
+}
 
 #[derive(Debug, Clone)]
 struct Container {
     state: TaskState,
     desired: TaskState,
     said: Option<TaskState>,
+    volumes: Vec<String>,
+    /// Volumes without which the task is rejected.
+    existing: Vec<String>,
 }
 
 /// Simulated host with its containers.
@@ -21,6 +44,7 @@ struct Container {
 pub struct Worker {
     /// Whether the worker gets assignments and its reports arrive.
     pub connected: bool,
+    pub disks: Disks,
     containers: BTreeMap<String, Container>,
 }
 
@@ -38,18 +62,25 @@ impl Worker {
                 state: task.state().max(TaskState::Assigned),
                 desired: task.desired(),
                 said: None,
+                volumes: Vec::new(),
+                existing: Vec::new(),
             };
             let container = self
                 .containers
                 .entry(task.id().to_owned())
                 .or_insert_with(fresh);
             container.desired = task.desired();
+            container.volumes = mounted(world, task);
+            let volumes = world.volumes_of_task(task);
+            let here = volumes.filter(|v| v.current().is_some_and(|c| c.node_id == node_id));
+            container.existing = here.map(|volume| volume.name.clone()).collect();
         }
     }
 
     /// Advances every task by one state; `failing`: percentage that fails instead.
-    pub fn work(&mut self, dice: &mut Dice, failing: u32) {
-        for container in self.containers.values_mut() {
+    pub fn work(&mut self, dice: &mut Dice, failing: u32, oracle: &mut Oracle) {
+        for (id, container) in &mut self.containers {
+            let before = container.state;
             if container.state > TaskState::Running || dice.percent(30) {
                 continue;
             }
@@ -75,6 +106,29 @@ impl Worker {
                 }
                 (_, state) => state,
             };
+            if container.state == before
+                || !matches!(container.state, TaskState::Ready | TaskState::Starting)
+            {
+                continue;
+            }
+            if container
+                .existing
+                .iter()
+                .any(|name| self.disks.get(name).is_none())
+            {
+                container.state = TaskState::Rejected;
+                continue;
+            }
+            for name in &container.volumes {
+                let writes = self.disks.open(name, &format!("{id}-{name}"));
+                if container.state == TaskState::Starting {
+                    // Out of contact, a host may start a task that has been replaced meanwhile.
+                    if self.connected {
+                        oracle.check(id, name, writes);
+                    }
+                    writes.insert(id.clone());
+                }
+            }
         }
     }
 
@@ -106,6 +160,14 @@ impl Worker {
             }
         }
         reports
+    }
+
+    /// Whether a container runs with the volume.
+    pub fn uses(&self, volume: &str) -> bool {
+        self.containers.values().any(|container| {
+            matches!(container.state, TaskState::Starting | TaskState::Running)
+                && container.volumes.iter().any(|name| name == volume)
+        })
     }
 
     /// Returns the ids of tasks whose container runs.
