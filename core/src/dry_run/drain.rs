@@ -7,6 +7,7 @@ use skep_proto::v1::{Availability, NodeState, PlanResponse, PlannedVolume, Write
 use super::Foresee;
 use crate::planner::volumes::only_copies;
 use crate::resolve::node_name;
+use crate::state::volume::owner;
 use crate::state::{Nanos, Seed, World};
 use crate::verbs;
 
@@ -39,6 +40,9 @@ pub(super) fn plan(
             Some(moving) => planned.reason.clone_from(&moving.error),
             None if after.node(id)?.state() != NodeState::Ready => {
                 "the node is not connected".clone_into(&mut planned.reason);
+            }
+            None if owner(&after, volume).is_some() => {
+                "it is moved later, or when a task needs it".clone_into(&mut planned.reason);
             }
             None => "no service uses it".clone_into(&mut planned.reason),
         }

@@ -1,7 +1,7 @@
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{
-    CreateService, Node, RemoveService, Replicated, Resources, ScaleService, ServiceSpec,
-    UpdateNode, UpdateService,
+    CreateService, Node, RemoveNode, RemoveService, Replicated, Resources, ScaleService,
+    ServiceSpec, UpdateService,
 };
 
 use super::*;
@@ -230,6 +230,6 @@ fn an_error_of_the_verb_is_the_plan_s_too() {
         replicas: 1,
     }));
     assert_eq!(missing.code(), Code::NotFound);
-    let other = ask(Verb::UpdateNode(UpdateNode::default()));
+    let other = ask(Verb::RemoveNode(RemoveNode::default()));
     assert_eq!(other.code(), Code::Unsupported);
 }

@@ -51,6 +51,7 @@ impl Planner {
         }
         let applied = draft.desire(old, TaskState::Running);
         self.observe(&applied);
+        self.follow_volumes(draft, &service, key);
         let node = draft
             .world
             .node(&old.node_id)

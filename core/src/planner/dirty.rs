@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Cluster, Node, NodeDescription, NodeState, Service, Task, TaskState};
+use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
 use super::absent;
 use crate::state::service::is_singleton;
-use crate::state::volume::reported_changes;
+use crate::state::volume::{holder, reported_changes, same_but_for_volumes};
 use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup};
 
 /// Object that is re-evaluated when its timer is due.
@@ -41,6 +41,10 @@ pub(super) struct Dirty {
     /// Volumes with the service of a task that changed, or with "" if a node's report did. Most
     /// volumes that many tasks mount need no evaluation for that.
     pub touched: BTreeSet<(String, String)>,
+    /// Volumes whose current copy is on another node than before, or on none.
+    pub relocated: BTreeSet<String>,
+    /// Nodes that have got a task, and so may refuse waiting ones for another reason.
+    pub filled: BTreeSet<String>,
     /// Whether moves that found no target may find one now.
     pub targets: bool,
     /// Nodes that may accept tasks which they refused before.
@@ -107,7 +111,13 @@ impl Dirty {
                 Changed::Task(before, after) => self.task(before.as_deref(), after.as_deref()),
                 // Services refer to secrets and configs in their specs, whose changes are observed.
                 Changed::Secret(..) | Changed::Config(..) => {}
-                Changed::Volume(..) => drop(self.volumes.insert(changed.key().1.to_owned())),
+                Changed::Volume(before, after) => {
+                    let name = changed.key().1;
+                    self.volumes.insert(name.to_owned());
+                    if before.as_deref().and_then(holder) != after.as_deref().and_then(holder) {
+                        self.relocated.insert(name.to_owned());
+                    }
+                }
                 Changed::Network(..) => self.let_go = true,
             }
         }
@@ -317,17 +327,13 @@ fn keeps_homes(before: &Service, after: &Service) -> bool {
 /// Whether everything that placed or waiting tasks depend on is unchanged.
 fn same_for_tasks(before: &Node, after: &Node) -> bool {
     let addr = |n: &Node| n.status.as_ref().map(|s| s.addr.clone());
-    // A node's volumes concern only the tasks that mount them.
-    let described = |n: &Node| {
-        let description = n.description.clone();
-        description.map(|d| NodeDescription { volumes: None, ..d })
-    };
+    // A node's volumes concern only the tasks that mount them, once it has listed them all.
     let lists_all = |n: &Node| n.lacks_volume("");
     before.state() == after.state()
         && before.spec == after.spec
         && before.role == after.role
-        && (before.description == after.description
-            || (described(before) == described(after) && lists_all(before) == lists_all(after)))
+        && same_but_for_volumes(before, after)
+        && lists_all(before) == lists_all(after)
         && addr(before) == addr(after)
 }
 

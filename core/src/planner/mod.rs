@@ -53,7 +53,7 @@ mod update;
 pub mod volume_backups;
 pub(crate) mod volumes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Task};
@@ -111,8 +111,6 @@ pub struct Planner {
     crowded: BTreeSet<String>,
     /// Volumes that have to leave their nodes and are not moving yet.
     misplaced: BTreeSet<String>,
-    /// Node to which a volume confines a global service, by service id and volume.
-    confined: BTreeMap<(String, String), String>,
 }
 
 /// Result of [`Planner::decide`]: what to commit, when to decide again, and why.
@@ -145,7 +143,6 @@ impl Planner {
             uneven: BTreeSet::new(),
             crowded: BTreeSet::new(),
             misplaced: BTreeSet::new(),
-            confined: BTreeMap::new(),
         }
     }
 

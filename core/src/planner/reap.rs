@@ -66,7 +66,12 @@ impl Planner {
         let service = draft.service(&key.service_id);
         let is_held = |task: &Arc<Task>| service.as_ref().is_some_and(|s| hold::is_past(s, task));
         // That of a held slot also says where the next task goes on, until that one has a node.
-        let goes_on = kept.last().is_some_and(|task| !task.is_placed()) && kept.iter().any(is_held);
+        let goes_on = kept.last().is_some_and(|task| !task.is_placed())
+            && kept
+                .iter()
+                .rev()
+                .take(limit.max(1).saturating_add(1))
+                .any(is_held);
         let mut excess = kept
             .len()
             .saturating_sub(limit.max(1).saturating_add(usize::from(goes_on)));

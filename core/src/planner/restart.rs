@@ -16,7 +16,7 @@ use super::draft::Draft;
 use super::orchestrate::takes_part;
 use super::schedule::filter::Wants;
 use super::slot::{NewTask, counts, ended_by_itself, is_outdated};
-use super::{Because, Planner, Reason, backoff, update, volumes};
+use super::{Because, Planner, Reason, backoff, update};
 use crate::state::{Nanos, SlotKey};
 
 /// Minimum time that a successor waits for a task that
@@ -350,7 +350,7 @@ impl Planner {
                 Some(latest) => latest.max(task.start_at_ns),
                 None => task.start_at_ns,
             };
-            let at = at.max(volumes::fenced_until(&draft.world, &service, task));
+            let at = at.max(self.await_fence(draft, &service, task));
             if at > draft.now {
                 if at < Nanos::MAX {
                     self.dirty.wake(at, Wake::Slot(key.clone()));

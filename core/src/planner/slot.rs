@@ -96,7 +96,12 @@ impl Planner {
         if self.dirty.slots.remove(key) && cfg!(debug_assertions) {
             let version = draft.world.version();
             self.look_at_slot(draft, key);
-            debug_assert_eq!(version, draft.world.version(), "one look is enough");
+            debug_assert_eq!(
+                version,
+                draft.world.version(),
+                "one look is enough: {:?}",
+                draft.reasons
+            );
             self.dirty.slots.remove(key);
         }
     }

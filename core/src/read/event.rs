@@ -15,6 +15,7 @@ use super::filter::Terms;
 use crate::planner::follow_image::has_caused_update;
 use crate::resolve;
 use crate::state::service::job;
+use crate::state::volume::same_but_for_volumes;
 use crate::state::{Applied, Changed, Nanos, World};
 
 type Attributes = BTreeMap<String, String>;
@@ -290,7 +291,7 @@ fn node(before: Option<&Node>, after: Option<&Node>) -> Option<Happened> {
             node.state().word(),
         );
         let same = old.spec == node.spec
-            && old.description == node.description
+            && same_but_for_volumes(old, node)
             && old.manager == node.manager
             && old.role == node.role;
         if same && attributes.is_empty() {

@@ -43,6 +43,9 @@ const VERBS: &[(&str, [bool; 4])] = &[
     ("update_cluster",     [NO, NO,  YES, YES]),
     ("hold_slot",          [NO, NO,  YES, YES]),
     ("raise_level",        [NO, NO,  YES, YES]),
+    // Empty, they ask for nothing that this version knows, and for a backup of the swarm.
+    ("change_volume",      [NO, NO,  NO,  YES]),
+    ("run_backup",         [NO, NO,  NO,  YES]),
     ("rotate_root_ca",     [NO, NO,  NO,  YES]),
     ("revoke_context",     [NO, NO,  NO,  YES]),
     ("create_join_token",  [NO, NO,  NO,  YES]),
@@ -59,6 +62,7 @@ const VERBS: &[(&str, [bool; 4])] = &[
     ("certificate_issued", [NO, NO,  NO,  YES]),
     ("record_context",     [NO, NO,  NO,  YES]),
     ("record_backup",      [NO, NO,  NO,  YES]),
+    ("report_volume",      [NO, NO,  NO,  YES]),
 ];
 
 /// Every way into a container or to the volumes of a node, in the same form.

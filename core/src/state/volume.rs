@@ -7,8 +7,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{
-    ContainerStatus, Meta, Node, NodeState, Service, SwarmVolume, Task, TaskState, VolumeCopy,
-    VolumeKind,
+    ContainerStatus, Meta, Node, NodeDescription, NodeState, Service, SwarmVolume, Task, TaskState,
+    VolumeCopy, VolumeKind,
 };
 
 use super::service::{current_volumes, is_tracked};
@@ -134,6 +134,15 @@ pub(crate) fn reported_changes<'a>(
     };
     let changed = only(before, after).chain(only(after, before));
     changed.map(|volume| volume.name.as_str())
+}
+
+/// Whether two descriptions of a node differ in its volumes at most.
+pub(crate) fn same_but_for_volumes(before: &Node, after: &Node) -> bool {
+    let rest = |node: &Node| {
+        let description = node.description.clone();
+        description.map(|d| NodeDescription { volumes: None, ..d })
+    };
+    before.description == after.description || rest(before) == rest(after)
 }
 
 /// Iterates over the objects of `table` that `index` lists under `key`.

@@ -57,7 +57,10 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateService) -> Result<Exec
     warnings.extend(check_order(context.world, &spec)?);
     warnings.extend(volume_backups::warning(context.world, &spec));
     warnings.extend(volume_backups::surplus(context.world, &spec));
-    warnings.extend(mounts::check(context.world, Some(found), &spec)?);
+    let of_volumes = mounts::check(context.world, Some(found), &spec)?;
+    if verb.reset_homes.is_empty() {
+        warnings.extend(of_volumes);
+    }
     free_to_publish(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
     chosen::free(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
     if spec.name != old.name {

@@ -148,7 +148,6 @@ fn recovering(
     reference: &str,
 ) -> Result<(SwarmVolume, String)> {
     let (world, name) = (context.world, &found.name);
-    check_idle(world, found)?;
     let is_there = |node: &&Arc<Node>| !node.lacks_volume(name);
     let intact = holder(found).and_then(|id| world.node(id)).filter(is_there);
     if let Some(node) = intact.filter(|_| loss(world, found).is_none()) {
@@ -160,6 +159,7 @@ fn recovering(
             "to replace its content with a backup: skep volume restore --stop {name} FILE"
         )));
     }
+    check_idle(world, found)?;
     let group = Group::lost(world, found);
     let refused = |node: &str, obstacle: &Obstacle| {
         let (why, hint) = obstacle.explain(node);

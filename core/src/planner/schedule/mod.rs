@@ -387,7 +387,7 @@ impl Planner {
             ..TaskPatch::default()
         });
         self.note_placed(draft, &applied);
-        self.note_reserved(draft, task);
+        self.note_reserved(draft, task, node.id());
         draft.reasons.push(Reason::Placed {
             task: task.short_name(),
             node: name_of(node),

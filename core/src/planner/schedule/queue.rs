@@ -127,6 +127,18 @@ impl Queue {
         self.dirty_pinned.extend(of_service.map(str::to_owned));
     }
 
+    /// Whether any task waits for a particular node.
+    pub(in crate::planner) fn has_pinned(&self) -> bool {
+        !self.pinned.is_empty()
+    }
+
+    /// Marks the tasks that wait for a node because of their volumes, whose verdicts may be outdated.
+    pub(in crate::planner) fn bound_again(&mut self, world: &World, node_id: &str) {
+        let waiting = self.pinned.get(node_id).into_iter().flatten();
+        let bound = waiting.filter(|id| world.task(id).is_some_and(|t| !t.volumes.is_empty()));
+        self.dirty_pinned.extend(bound.cloned());
+    }
+
     /// Whether a task waits as part of its group.
     pub(super) fn is_grouped(&self, id: &str) -> bool {
         matches!(self.places.get(&id.into()), Some(Place::Group(..)))

@@ -2,12 +2,16 @@
 //! by itself, and the replacement waits until it must have.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{NodeState, Service, SwarmVolume, Task, TaskState, VolumeKind};
+use skep_proto::v1::{
+    NodeState, Service, SwarmVolume, Task, TaskPatch, TaskSpec, TaskState, VolumeKind,
+};
 
 use super::kind::is_ignored;
+use crate::planner::Planner;
+use crate::planner::draft::Draft;
 use crate::planner::explain::span;
 use crate::planner::schedule::name_of;
-use crate::state::service::{is_singleton, named_volumes};
+use crate::state::service::{STOP_GRACE_PERIOD_NS_DEFAULT, is_singleton, named_volumes};
 use crate::state::{Nanos, World};
 
 /// Time without an answer from a leader after which a node stops a fenced task. Covers an election, or
@@ -41,6 +45,14 @@ pub(super) fn fence_after_ns(world: &World, service: &Service, task: &Task) -> N
     FENCE_AFTER_NS.saturating_add(policy.replace_after_ns.unwrap_or(0).max(0))
 }
 
+/// Returns how long a fenced task may take to stop. Its other containers stop after the main one, and
+/// get no more time than that.
+fn grace_ns(spec: &TaskSpec) -> Nanos {
+    let main = spec.container.as_ref().and_then(|c| c.stop_grace_period_ns);
+    let main = main.unwrap_or(STOP_GRACE_PERIOD_NS_DEFAULT).max(0);
+    main.saturating_mul(if spec.companions.is_empty() { 1 } else { 2 })
+}
+
 /// Returns the earlier task that holds `task` up longest, with the time by which it must have stopped:
 /// `Nanos::MAX` while its node can still report that it has.
 fn predecessor<'a>(world: &'a World, service: &Service, task: &Task) -> Option<(Nanos, &'a Task)> {
@@ -63,7 +75,7 @@ fn predecessor<'a>(world: &'a World, service: &Service, task: &Task) -> Option<(
         let template = service
             .template(old.template_version)
             .or(service.current_template());
-        let grace = template?.task.as_ref()?.stop_grace_ns();
+        let grace = grace_ns(template?.task.as_ref()?);
         let wait = old
             .fence_after_ns
             .saturating_add(grace)
@@ -88,8 +100,32 @@ fn predecessor<'a>(world: &'a World, service: &Service, task: &Task) -> Option<(
 
 /// Returns the time before which the task must not start, because a predecessor may still write to its
 /// volumes; 0 if there is none.
-pub(in crate::planner) fn fenced_until(world: &World, service: &Service, task: &Task) -> Nanos {
+pub(super) fn fenced_until(world: &World, service: &Service, task: &Task) -> Nanos {
     predecessor(world, service, task).map_or(0, |(at, _)| at)
+}
+
+impl Planner {
+    /// Returns the time before which a prepared task must not start. If its predecessor's node was
+    /// removed, the time is stored with the task, because that record may be deleted before.
+    pub(in crate::planner) fn await_fence(
+        &mut self,
+        draft: &mut Draft,
+        service: &Service,
+        task: &Task,
+    ) -> Nanos {
+        let Some((at, old)) = predecessor(&draft.world, service, task) else {
+            return 0;
+        };
+        if old.state() == TaskState::Orphaned && at > task.start_at_ns.max(draft.now) {
+            let applied = draft.patch(TaskPatch {
+                id: task.id().to_owned(),
+                start_at_ns: Some(at),
+                ..TaskPatch::default()
+            });
+            self.observe(&applied);
+        }
+        at
+    }
 }
 
 /// Explains why a prepared task waits for its predecessor; `None` if it does not.

@@ -28,11 +28,11 @@ use super::dirty::Wake;
 use super::draft::Draft;
 use crate::state::change::{put, remove};
 use crate::state::service::{current_volumes, is_singleton};
-use crate::state::volume::{holder, is_single};
+use crate::state::volume::is_single;
 use crate::state::{SlotKey, World};
 
 pub(crate) use super::schedule::filter::suits;
-pub(super) use fence::{fence_note, fenced_until};
+pub(super) use fence::fence_note;
 pub(crate) use kind::is_ignored;
 pub(super) use notes::{explain, notes, notes_of_node, notes_of_service, problem};
 pub(crate) use notes::{listed, only_copies};
@@ -56,6 +56,23 @@ fn is_affected(world: &World, name: &str, service_id: &str) -> bool {
 impl Planner {
     /// Evaluates one marked volume; returns `false` when none is left.
     pub(super) fn next_volume(&mut self, draft: &mut Draft) -> bool {
+        let relocated = std::mem::take(&mut self.dirty.relocated);
+        if !relocated.is_empty() {
+            // Global services run where their data is.
+            let follows = |id: &&String| {
+                let service = draft.world.service(id);
+                service.is_some_and(|s| {
+                    current_volumes(s, 0).any(|(name, _)| relocated.contains(&name))
+                })
+            };
+            self.dirty
+                .fleets
+                .extend(self.globals.iter().filter(follows).cloned());
+            return true;
+        }
+        for node_id in std::mem::take(&mut self.dirty.filled) {
+            self.queue.bound_again(&draft.world, &node_id);
+        }
         for (name, service_id) in std::mem::take(&mut self.dirty.touched) {
             if is_affected(&draft.world, &name, &service_id) {
                 self.dirty.volumes.insert(name);
@@ -99,7 +116,7 @@ impl Planner {
         }
     }
 
-    /// Marks what depends on a volume: its tasks, and global services that mount it.
+    /// Marks the tasks that mount a volume, and their slots.
     fn mark_users(&mut self, draft: &Draft, volume: &SwarmVolume) {
         for task in draft.world.tasks_mounting(&volume.name) {
             self.dirty.slots.insert(SlotKey::of(task));
@@ -107,23 +124,6 @@ impl Planner {
                 self.dirty.tasks.insert(task.id().into());
                 self.queue.task_again(task.id());
             }
-        }
-        for id in &self.globals {
-            let Some(service) = draft.world.service(id) else {
-                continue;
-            };
-            let key = (id.clone(), volume.name.clone());
-            let node = holder(volume).map(str::to_owned);
-            if self.confined.get(&key) == node.as_ref()
-                || !current_volumes(service, 0).any(|(name, _)| name == volume.name)
-            {
-                continue;
-            }
-            self.dirty.fleets.insert(id.clone());
-            match node {
-                Some(node) => self.confined.insert(key, node),
-                None => self.confined.remove(&key),
-            };
         }
     }
 
@@ -133,9 +133,6 @@ impl Planner {
         let owned = world.volumes_of_service(service_id).map(|v| &v.name);
         let mounted = world.tasks_of_service(service_id).flat_map(|t| &t.volumes);
         self.dirty.volumes.extend(owned.chain(mounted).cloned());
-        if world.service(service_id).is_none() {
-            self.confined.retain(|(id, _), _| id != service_id);
-        }
     }
 
     /// Marks the volumes that a node has or is about to get, after it was changed or removed.
@@ -161,7 +158,12 @@ impl Planner {
 
     /// Handles a task that has just got its node. If it is the first with a new volume, the others
     /// that mount the volume have to follow it, even within this decision.
-    pub(super) fn note_reserved(&mut self, draft: &Draft, task: &Task) {
+    pub(super) fn note_reserved(&mut self, draft: &Draft, task: &Task, node_id: &str) {
+        if self.queue.has_pinned() {
+            self.dirty
+                .filled
+                .extend([node_id.to_owned(), String::new()]);
+        }
         self.dirty.targets = true;
         self.dirty.touch_volumes(task);
         let world = &draft.world;

@@ -13,6 +13,7 @@ use skep_proto::volumes::UNLABELLED_PREFIX;
 
 use super::kind::{self, User};
 use crate::planner::home;
+use crate::planner::orchestrate::slot_key;
 use crate::resolve::node_name;
 use crate::state::service::names_slot;
 use crate::state::volume::{has_started, is_single, new_volume, owner, set_copy};
@@ -155,7 +156,13 @@ fn follow_reports(world: &World, volume: &mut SwarmVolume, tasks: &[&Arc<Task>],
                     copy.id.clone_from(&reported.id);
                 }
             }
-            None if node.lacks_volume(&name) => copy.missing = !copy.id.is_empty(),
+            // A copy that was never reported may be newer than the report, unless a task missed it.
+            None if node.lacks_volume(&name) => {
+                let missed = |task: &&Arc<Task>| {
+                    task.node_id == copy.node_id && task.state() == TaskState::Rejected
+                };
+                copy.missing |= !copy.id.is_empty() || tasks.iter().any(missed);
+            }
             None => {}
         }
         true
@@ -204,7 +211,13 @@ fn last_used_on<'a>(
 /// only node that reports a volume of this name.
 fn adopted<'a>(world: &'a World, name: &str, users: &[User<'_>]) -> Option<&'a Arc<Node>> {
     let by_slot = users.iter().filter(|user| names_slot(&user.mount.source));
-    let mut homes = by_slot.filter_map(|user| world.node(home::of(user.service, user.slot)?));
+    let mut homes = by_slot.filter_map(|user| {
+        // The home may be that of a volume which the slot mounted before.
+        let mut records = world.tasks_in_slot(&slot_key(user.service.id(), user.slot));
+        let is_its = records.all(|task| task.volumes.iter().any(|other| other == name));
+        let home = world.node(home::of(user.service, user.slot)?)?;
+        (is_its && !home.lacks_volume(name)).then_some(home)
+    });
     homes.next().or_else(|| {
         let mut nodes = world.nodes_reporting(name);
         nodes.next().filter(|_| nodes.next().is_none())

@@ -1,6 +1,7 @@
 //! Effects of volumes on the tasks of a slot: which volumes they mount, and when they have to stop or
 //! may stay because of them.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Service, SwarmVolume, Task, TaskPatch, TaskState};
 
 use super::fence::{fence_after_ns, fenced_until};
+use super::spot::excludes;
 use crate::planner::draft::Draft;
 use crate::planner::slot::{NewTask, counts};
 use crate::planner::{Because, Planner, hold, update};
@@ -72,18 +74,21 @@ pub(in crate::planner) fn may_linger(world: &World, task: &Task) -> bool {
 
 /// Returns why a task must not run on its node because of its volumes; `None` if it may.
 pub(in crate::planner) fn reason_to_stop(world: &World, task: &Task) -> Option<Because> {
-    if task.node_id.is_empty() {
-        return None;
+    if !task.is_placed() {
+        // Only a task of a global service has its node already.
+        let service = world.service(&task.service_id)?;
+        let node = world.node(&task.node_id)?;
+        return excludes(world, service, node).then_some(Because::NodeUnfit);
     }
     world.volumes_of_task(task).find_map(|volume| {
         let is_elsewhere = holder(volume).is_some_and(|id| id != task.node_id);
         let is_stale = volume
             .copy_on(&task.node_id)
             .is_some_and(|c| c.state() != State::Current);
-        if is_elsewhere || (is_stale && task.is_placed()) {
+        if is_elsewhere || is_stale {
             Some(Because::NodeUnfit)
         } else {
-            (is_frozen(volume) && task.is_placed()).then_some(Because::Held)
+            is_frozen(volume).then_some(Because::Held)
         }
     })
 }
@@ -135,10 +140,16 @@ impl Planner {
     /// Names the volumes of a task from before the state had any, and keeps its fence up to date.
     fn annotate(&mut self, draft: &mut Draft, service: &Service, task: &Task) {
         let mut patch = TaskPatch::default();
+        let mut named = Cow::Borrowed(task);
         if task.volumes.is_empty() {
             patch.volumes = mounted(service, task);
-        } else if task.is_live() {
-            let after_ns = fence_after_ns(&draft.world, service, task);
+            if patch.volumes.is_empty() {
+                return;
+            }
+            named.to_mut().volumes.clone_from(&patch.volumes);
+        }
+        if task.is_live() {
+            let after_ns = fence_after_ns(&draft.world, service, &named);
             patch.fence_after_ns = (after_ns != task.fence_after_ns).then_some(after_ns);
         }
         if !patch.volumes.is_empty() || patch.fence_after_ns.is_some() {

@@ -60,6 +60,11 @@ pub fn name_on(service: &Service, slot: u64, node: &Node, source: &str) -> Optio
     if !template::has_any(source) {
         return Some(source.to_owned());
     }
+    // The usual form needs no template engine.
+    let by_slot = source.replace("{{.Task.Slot}}", &slot.to_string());
+    if slot != 0 && !by_slot.contains(['{', '}']) {
+        return Some(by_slot);
+    }
     let description = node.description.clone().unwrap_or_default();
     let platform = description.platform.unwrap_or_default();
     let labels = service.spec.as_ref().map(|spec| spec.labels.clone());
