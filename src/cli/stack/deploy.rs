@@ -1,9 +1,11 @@
 //! `skep stack deploy`
 
+use std::collections::BTreeSet;
+
 use clap_complete::ArgValueCandidates;
 use skep_proto::Error;
 use skep_proto::objects::Identified;
-use skep_proto::v1::TaskSpec;
+use skep_proto::v1::{MountType, TaskSpec};
 
 use super::apply;
 use super::check::check;
@@ -230,6 +232,33 @@ async fn files<'a>(
     Ok(renewed)
 }
 
+/// Returns the services in their order, except that those with one task come first if they share a
+/// volume with one that has several. The first to mount a volume decides whether it has a single copy.
+fn in_order_of_deployment(services: &[DesiredService]) -> Vec<&DesiredService> {
+    fn volumes(service: &DesiredService) -> impl Iterator<Item = &str> {
+        let mounts = service
+            .spec
+            .containers()
+            .flat_map(|container| &container.mounts);
+        let named = mounts.filter(|m| m.r#type() == MountType::Volume && !m.source.is_empty());
+        named.map(|mount| mount.source.as_str())
+    }
+    let has_several = |service: &&DesiredService| {
+        let spec = &service.spec;
+        spec.is_global() || spec.scaling.is_some() || spec.replicas().max(spec.max_concurrent()) > 1
+    };
+    let contested: BTreeSet<&str> = services
+        .iter()
+        .filter(has_several)
+        .flat_map(volumes)
+        .collect();
+    let mut ordered: Vec<&DesiredService> = services.iter().collect();
+    ordered.sort_by_key(|service| {
+        has_several(service) || !volumes(service).any(|v| contested.contains(v))
+    });
+    ordered
+}
+
 /// Creates and updates services; returns the ids of those that changed.
 async fn services(
     ui: &mut Ui,
@@ -238,7 +267,7 @@ async fn services(
     present: &Present,
 ) -> Result<Vec<String>, CommandError> {
     let mut changed = Vec::new();
-    for service in &stack.services {
+    for service in in_order_of_deployment(&stack.services) {
         let name = &service.spec.name;
         let now = present.services.get(name);
         let spec = apply::wanted(service, now);
