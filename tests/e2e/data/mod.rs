@@ -11,3 +11,4 @@ mod load;
 mod postgres;
 mod schedule;
 mod volumes;
+mod walk;
