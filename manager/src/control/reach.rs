@@ -59,7 +59,10 @@ pub(super) fn running<'a>(world: &'a World, reference: &str) -> Result<&'a Task>
     let not_service = match resolve::service(world, reference) {
         Ok(service) => {
             let tasks = world.tasks_of_service(service.id()).map(AsRef::as_ref);
-            let first = tasks.filter(is_running).min_by_key(|t| (t.slot, t.id()));
+            // A task that was lost with its node is still recorded as running.
+            let first = tasks
+                .filter(is_running)
+                .min_by_key(|t| (!t.is_live(), t.slot, t.id()));
             return first.ok_or_else(|| {
                 Error::precondition(format!("service {} has no running task", service.name()))
                     .on(format!("service {}", service.name()))
@@ -272,5 +275,18 @@ mod tests {
             ..Reach::default()
         };
         assert_eq!(what(&reach), "exec as postgres: psql -l");
+    }
+
+    #[test]
+    fn a_service_means_its_live_task_and_not_one_that_was_replaced() {
+        use skep_core::testing::{NODE, Swarm, create, spec};
+        let mut swarm = Swarm::founded();
+        swarm.ok(create(spec("db")));
+        swarm.place("a", "db", 1, "lost", TaskState::Running);
+        swarm.place("b", "db", 1, NODE, TaskState::Running);
+        let mut replaced = swarm.task("a");
+        replaced.set_desired(TaskState::Shutdown);
+        swarm.put(replaced);
+        assert_eq!(running(&swarm.world, "db").unwrap().id(), "b");
     }
 }

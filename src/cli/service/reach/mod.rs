@@ -102,7 +102,7 @@ async fn running(client: &Client, reference: &str) -> Result<Vec<Task>> {
         Err(error) => return Err(error),
     };
     tasks.retain(|task| task.state() == TaskState::Running);
-    tasks.sort_by_key(|task| (task.slot, task.short_name()));
+    tasks.sort_by_key(|task| (!task.is_live(), task.slot, task.short_name()));
     if tasks.is_empty() {
         return Err(Error::precondition(format!("no task of {reference} runs"))
             .hint(format!("skep explain {reference} says why")));
