@@ -211,6 +211,9 @@ mod tests {
             }),
             refused(|d| d.generic = vec![GenericResource::default(); 5_000]),
             refused(|d| d.skep_version = "1".repeat(300 << 10)),
+            refused(|d| {
+                d.volumes.get_or_insert_default().volumes = vec![Default::default(); 2_049]
+            }),
         ];
         let fields = [
             "description.hostname",
@@ -224,6 +227,7 @@ mod tests {
             "description.engine.plugins",
             "description.generic",
             "description",
+            "description.volumes",
         ];
         assert_eq!(cases, fields);
     }

@@ -17,7 +17,7 @@ const INDEX: &str = "{{.Task.Index}}";
 /// Maximum length of the namespace in a volume's name, so that the whole fits a file name.
 const SPACE_MAX: usize = 128;
 
-/// What a pod mounts.
+/// Claim, or template of claims, that a volume belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
     /// A claim, by its name.

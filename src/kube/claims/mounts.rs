@@ -14,7 +14,7 @@ use crate::import::claim::{self, Owner};
 /// The name of a container, which is empty for the main one, and a path in it.
 type Place = (String, String);
 
-/// What a container mounts at some path.
+/// Claim and folder that a container mounts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::kube) struct Wanted {
     pub owner: Owner,
