@@ -125,13 +125,10 @@ fn slots_return_to_the_hosts_of_their_volumes(lab: &Lab) {
         1,
         &["node", "update", "--availability", "drain", "--wait", &name],
     );
-    lab.until_containers(&[1, 2], "db", 2);
-    eventually(CONVERGE, "it is said what the third waits for", || {
-        let told = lab.ok(1, &["explain", "db"]);
-        let is_said = told.contains("without its volume");
-        is_said.then_some(()).ok_or(told)
-    });
+    lab.until_containers(&[1, 2], "db", 3);
     lab.ok(1, &["node", "update", "--availability", "active", &name]);
+    let (_, slot) = before.last().unwrap();
+    lab.ok(1, &["volume", "move", &slot.replace("db.", "data-"), &name]);
     lab.until_containers(&[1, 2, 3], "db", 3);
     lab.until_running(1, "db", 3);
     assert_eq!(places(lab), before);
@@ -139,6 +136,11 @@ fn slots_return_to_the_hosts_of_their_volumes(lab: &Lab) {
     lab.run(&["kill", "2"]);
     lab.until_node(1, 2, "Status", "Down");
     lab.until_containers(&[1, 3], "db", 2);
+    eventually(CONVERGE, "it is said what the third waits for", || {
+        let told = lab.ok(1, &["explain", "db"]);
+        let is_said = told.contains("without its volume");
+        is_said.then_some(()).ok_or(told)
+    });
     lab.run(&["start", "2"]);
     lab.until_node(1, 2, "Status", "Ready");
     lab.until_containers(&[1, 2, 3], "db", 3);
