@@ -1,5 +1,5 @@
 //! Dry run of a write to a service: how its spec would differ, which tasks would be created,
-//! removed, moved or kept, and which fit on no node.
+//! removed, moved or kept, and which fit on no node. For a node: which volumes a drain would move.
 //!
 //! Invariant: pure. It runs the same code and planner as the write would, on a copy of the state,
 //! so that plan and write cannot differ.

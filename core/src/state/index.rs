@@ -58,7 +58,7 @@ pub(super) struct Index {
     pub tasks_by_slot: OrdMap<SlotKey, Records>,
     /// All task records that mount each volume.
     pub tasks_by_volume: OrdMap<Id, OrdSet<Id>>,
-    /// Those of them that have a node and have not ended.
+    /// Tasks that mount each volume, are placed on a node and have not ended.
     pub holders_by_volume: OrdMap<Id, OrdSet<Id>>,
     /// Nodes that report a volume of each name.
     pub nodes_by_volume: OrdMap<Id, OrdSet<Id>>,

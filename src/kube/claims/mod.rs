@@ -28,9 +28,9 @@ pub(super) const TEMPLATE: &str = "PersistentVolumeClaimTemplate";
 /// An entry of `volumeClaimTemplates`.
 #[derive(Debug)]
 pub(super) struct Template<'a> {
-    /// As it is kept.
+    /// The claim template as it was stored.
     pub object: Value,
-    /// Of its StatefulSet, or of its config if that is gone.
+    /// Metadata of its StatefulSet, or of the config that stores it once the StatefulSet is deleted.
     pub meta: &'a Meta,
     /// Replicas of its StatefulSet; `None` if that is gone.
     pub replicas: Option<u64>,
