@@ -39,7 +39,7 @@ pub(crate) fn is_frozen(volume: &SwarmVolume) -> bool {
 
 impl Move {
     /// Loads the volumes that `state` names.
-    pub fn of(world: &World, state: VolumeMove) -> Self {
+    pub fn load(world: &World, state: VolumeMove) -> Self {
         let volumes = state.volumes.iter().filter_map(|name| world.volume(name));
         Self {
             volumes: volumes.map(|volume| SwarmVolume::clone(volume)).collect(),

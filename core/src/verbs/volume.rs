@@ -443,7 +443,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
     }
     let mut world = context.world.clone();
     world.apply_change(&put(volume), context.now);
-    let group = Group::of(&world, resolve::volume(&world, name)?);
+    let group = Group::containing(&world, resolve::volume(&world, name)?);
     if let Some(other) = group.volumes.values().find(|v| v.active_move().is_some()) {
         return Err(being_moved(&other.name));
     }
@@ -470,6 +470,6 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         });
     }
     let state = group.start(asked.id.clone(), from.id(), to.id(), context.now);
-    let changes = Move::of(&world, state).changes(&world);
+    let changes = Move::load(&world, state).changes(&world);
     Ok(context.answer(Kind::Volume, name, changes, Vec::new()))
 }

@@ -62,7 +62,7 @@ fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
     let state = state.ok_or_else(|| Error::precondition("the move has ended meanwhile"))?;
     let source = resolve::node(world, &state.from_node_id)?;
     let target = resolve::node(world, &state.to_node_id)?;
-    let mut moving = Move::of(world, state.clone());
+    let mut moving = Move::load(world, state.clone());
     moving.state.bytes = state.bytes.max(verb.bytes);
     let stays = || format!("the data stays on {}", node_name(source));
     match (verb.event(), state.stage()) {
@@ -81,7 +81,7 @@ fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
             moving.begin_copies(target);
         }
         (Event::Copied, Stage::Copying) => {
-            let group = Group::of(world, volume);
+            let group = Group::containing(world, volume);
             let is_same = group
                 .volumes
                 .keys()

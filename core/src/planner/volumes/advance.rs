@@ -48,7 +48,7 @@ impl Planner {
             world,
             now: draft.now,
             tasks: tasks.filter(|task| ids.insert(task.id())).collect(),
-            moving: Move::of(world, state.clone()),
+            moving: Move::load(world, state.clone()),
             wake_at: None,
         };
         if state.stage() < Stage::Starting {

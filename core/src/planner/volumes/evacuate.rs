@@ -64,7 +64,7 @@ impl Planner {
                 .wake(last.retry_at_ns, Wake::Volume(volume.name.clone()));
             return Vec::new();
         }
-        let group = Group::of(world, volume);
+        let group = Group::containing(world, volume);
         if source.state() != NodeState::Ready {
             return Vec::new();
         }
@@ -95,7 +95,7 @@ impl Planner {
                         failures,
                         ..group.start(id, source.id(), target.id(), now)
                     };
-                    return Move::of(world, state).changes(world);
+                    return Move::load(world, state).changes(world);
                 }
                 Err(None | Some((_, Obstacle::Unsuitable(_)))) => (
                     Stage::Stranded,

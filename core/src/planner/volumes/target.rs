@@ -51,7 +51,7 @@ pub(crate) struct Demand<'a> {
 
 impl Group {
     /// Returns the group of a volume that has a current copy.
-    pub fn of(world: &World, first: &Arc<SwarmVolume>) -> Self {
+    pub fn containing(world: &World, first: &Arc<SwarmVolume>) -> Self {
         let mut group = Self::default();
         let mut open = vec![first.clone()];
         while let Some(volume) = open.pop() {
@@ -92,7 +92,7 @@ impl Group {
     /// Returns the group of a lost volume, which is recovered by itself: beside the other volumes of its
     /// tasks if these are intact, or have been recovered already.
     pub fn lost(world: &World, volume: &Arc<SwarmVolume>) -> Self {
-        let mut group = Self::of(world, volume);
+        let mut group = Self::containing(world, volume);
         let intact = group
             .volumes
             .values()
