@@ -8,6 +8,7 @@ use rustls::crypto::ring::default_provider;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use skep_proto::host;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -27,7 +28,7 @@ pub async fn begin(
 ) -> Result<TlsStream<TcpStream>, String> {
     let config = match authorities {
         Some(pem) => own(pem)?,
-        None => tokio::task::spawn_blocking(system)
+        None => host::spawn_blocking(system)
             .await
             .map_err(|error| format!("cannot be verified: {error}"))??,
     };

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, join_all};
 use skep_core::level;
 use skep_proto::objects::Identified;
-use skep_proto::transport::{AcceptOptions, Credentials, accept_by_role, listen};
+use skep_proto::transport::{AcceptOptions, Credentials, accept_on};
 use skep_proto::v1::{
     EndManagerRequest, InfoResponse, IssueResponse, ManagerStatus, Role, SetManager, Transaction,
     UpdateNode, WriteRequest, end_manager_request, write_request::Verb,
 };
-use skep_proto::{Error, LEVEL, Result};
+use skep_proto::{Error, LEVEL, Result, host};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -111,7 +111,7 @@ pub struct Manager {
 impl Manager {
     /// Opens the store, listens, and serves. Joins only the Raft group that its disk knows.
     pub async fn start(config: Config) -> Result<Arc<Self>> {
-        let listener = listen(config.listen).map_err(|e| {
+        let listener = host::listen(config.listen).map_err(|e| {
             Error::precondition(format!("cannot listen on {}: {e}", config.listen))
                 .at("listen-addr")
                 .hint("is another daemon using the port? --listen-addr names another one")
@@ -192,7 +192,7 @@ impl Manager {
             let ours = Handle::current();
             let _threads = consensus.runtime().enter();
             let (credentials, options) = (config.credentials.clone(), AcceptOptions::default());
-            accept_by_role(listener, credentials, options, ours)
+            accept_on(listener, credentials, options, ours)
         };
         let routes = Routes::new(consensus.raft_service())
             .add_service(dispatcher.service())

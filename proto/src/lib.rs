@@ -60,6 +60,8 @@ pub mod error;
 pub mod files;
 pub mod filters;
 pub mod format;
+#[cfg(feature = "transport")]
+pub mod host;
 pub mod image;
 pub mod names;
 pub mod objects;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use skep_proto::v1::{ManagerPeer, NodeDescription, Notice};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Code, Error, Result, host};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -148,7 +148,7 @@ impl Worker {
             let opened = Store::open(&folder)?;
             std::io::Result::Ok((opened, Journal::open(&folder), Lease::open(&folder)))
         };
-        let opened = tokio::task::spawn_blocking(open).await;
+        let opened = host::spawn_blocking(open).await;
         let ((store, restored, known), (journal, said), lease) = match opened {
             Ok(Ok(opened)) => opened,
             Ok(Err(error)) => {
@@ -330,7 +330,7 @@ impl Worker {
             conversation.shutdown().await;
             others.shutdown().await;
             let store = store.clone();
-            let _ = tokio::task::spawn_blocking(move || store.flush()).await;
+            let _ = host::spawn_blocking(move || store.flush()).await;
         };
         tokio::time::timeout(deadline, ended).await.map_err(|_| {
             Error::new(

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use nix::unistd::{Uid, User};
 use prost::Message as _;
+use skep_proto::host;
 use skep_proto::v1::AuditRecord;
 use skep_proto::{Error, Result};
 use tokio::sync::{broadcast, mpsc};
@@ -76,46 +77,50 @@ impl Writer {
         }
     }
 
-    /// Writes records until all handles of the log are dropped.
-    pub fn run(mut self, mut queued: mpsc::Receiver<Message>) {
-        if let Some(dir) = self.dir.clone() {
-            // If it fails, the first write begins a file.
-            let _ = self.reopen(&dir);
+    /// Starts a thread that writes records until all handles of the log are dropped.
+    pub fn start(mut self, queued: mpsc::Receiver<Message>) {
+        let mut unopened = self.dir.clone();
+        let started = host::spawn_consumer("audit", queued, AT_ONCE_MAX, move |messages| {
+            if let Some(dir) = unopened.take() {
+                // If it fails, the first write begins a file.
+                let _ = self.reopen(&dir);
+            }
+            self.handle(messages);
+        });
+        if let Err(error) = started {
+            tracing::error!(%error, "no audit log is written");
         }
-        while let Some(first) = queued.blocking_recv() {
-            let mut records = Vec::new();
-            let mut syncs = Vec::new();
-            let mut next = Some(first);
-            while let Some(message) = next {
-                match message {
-                    Message::Write(record) => records.push(self.completed(record)),
-                    Message::Read(record) if self.is_repeated(&record) => {}
-                    Message::Read(record) => records.push(self.completed(record)),
-                    Message::Sync(sync) => syncs.push(sync),
+    }
+
+    fn handle(&mut self, messages: Vec<Message>) {
+        let mut records = Vec::new();
+        let mut syncs = Vec::new();
+        for message in messages {
+            match message {
+                Message::Read(record) if self.is_repeated(&record) => {}
+                Message::Write(record) | Message::Read(record) => {
+                    records.push(self.completed(record));
                 }
-                next = match records.len() < AT_ONCE_MAX {
-                    true => queued.try_recv().ok(),
-                    false => None,
-                };
+                Message::Sync(sync) => syncs.push(sync),
             }
-            let lost = self.lost.swap(0, Ordering::Relaxed);
-            if lost > 0 {
-                let manager = records.first().map(|record| record.manager.clone());
-                records.push(self.completed(AuditRecord {
-                    action: "audit".to_owned(),
-                    refused: format!("{lost} records were lost: there were too many at once"),
-                    manager: manager.unwrap_or_default(),
-                    ..AuditRecord::default()
-                }));
-            }
-            self.write(&records);
-            for record in records {
-                // Fails while nobody follows the log.
-                let _ = self.live.send(Arc::new(record));
-            }
-            for sync in syncs {
-                let _ = sync.send(());
-            }
+        }
+        let lost = self.lost.swap(0, Ordering::Relaxed);
+        if lost > 0 {
+            let manager = records.first().map(|record| record.manager.clone());
+            records.push(self.completed(AuditRecord {
+                action: "audit".to_owned(),
+                refused: format!("{lost} records were lost: there were too many at once"),
+                manager: manager.unwrap_or_default(),
+                ..AuditRecord::default()
+            }));
+        }
+        self.write(&records);
+        for record in records {
+            // Fails while nobody follows the log.
+            let _ = self.live.send(Arc::new(record));
+        }
+        for sync in syncs {
+            let _ = sync.send(());
         }
     }
 

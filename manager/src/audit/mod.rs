@@ -22,7 +22,7 @@ use futures_util::stream::{BoxStream, StreamExt};
 use skep_proto::transport::Credentials;
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditBatch, AuditLive, AuditRecord, AuditResponse};
-use skep_proto::{Error, Result};
+use skep_proto::{Error, Result, host};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -76,15 +76,12 @@ impl AuditLog {
     /// Opens the log in `dir`; without one, records are only shown to those who follow. The
     /// `credentials` are shown to other managers.
     pub fn open(dir: Option<PathBuf>, credentials: Credentials) -> Self {
-        let (log, write) = Self::unwritten(dir, disk::LIMITS, credentials);
-        let thread = std::thread::Builder::new().name("audit".to_owned());
-        if let Err(error) = thread.spawn(write) {
-            tracing::error!(%error, "no audit log is written");
-        }
+        let (log, start) = Self::unwritten(dir, disk::LIMITS, credentials);
+        start();
         log
     }
 
-    /// Returns a log, and the function that writes it until all its handles are dropped.
+    /// Returns a log, and the function that starts its writer.
     fn unwritten(
         dir: Option<PathBuf>,
         limits: disk::Limits,
@@ -101,7 +98,7 @@ impl AuditLog {
             live,
             lost,
         }));
-        (log, move || writer.run(queued))
+        (log, move || writer.start(queued))
     }
 
     /// Records a change or a refused call, without waiting.
@@ -148,7 +145,7 @@ impl AuditLog {
         let mut is_live = false;
         loop {
             for path in disk::segments(self.0.dir.as_deref(), since_ns) {
-                let records = tokio::task::spawn_blocking(move || disk::read(&path)).await;
+                let records = host::spawn_blocking(move || disk::read(&path)).await;
                 let records = records
                     .map_err(|error| Error::internal(format!("the log was not read: {error}")))??;
                 let new = records

@@ -99,8 +99,9 @@ async fn the_oldest_records_go_when_the_log_is_full() {
     };
     let open = || {
         let place = Some(dir.path().to_owned());
-        let (log, write) = AuditLog::unwritten(place, limits, credentials());
-        (log, std::thread::spawn(write))
+        let (log, start) = AuditLog::unwritten(place, limits, credentials());
+        start();
+        log
     };
     let size = || {
         let files = disk::segments(Some(dir.path()), 0);
@@ -112,7 +113,7 @@ async fn the_oldest_records_go_when_the_log_is_full() {
     let mut numbers = 0..;
     // Across restarts, which continue the newest file.
     for _ in 0..20 {
-        let (log, writer) = open();
+        let log = open();
         for n in numbers.by_ref().take(100) {
             log.write(record("ann", &n.to_string()));
         }
@@ -123,9 +124,6 @@ async fn the_oldest_records_go_when_the_log_is_full() {
         assert_eq!(kept, expected);
         assert!(kept.len() > 100 || numbers.start == 100, "{}", kept.len());
         assert!(size() <= limits.bytes, "{}", size());
-        drop(log);
-        let ended = tokio::task::spawn_blocking(move || writer.join());
-        ended.await.unwrap().unwrap();
     }
     assert!(size() > limits.bytes - 2 * limits.file_bytes, "{}", size());
 }
@@ -134,11 +132,11 @@ async fn the_oldest_records_go_when_the_log_is_full() {
 async fn no_call_waits_for_a_log_that_is_not_written_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let place = Some(dir.path().to_owned());
-    let (log, write) = AuditLog::unwritten(place, disk::LIMITS, credentials());
+    let (log, start) = AuditLog::unwritten(place, disk::LIMITS, credentials());
     for n in 0..QUEUE_MAX + 7 {
         log.write(record("ann", &n.to_string()));
     }
-    std::thread::spawn(write);
+    start();
     let mut records = log.records(0, false, Filter::default());
     let mut all = Vec::new();
     while let Some(Item::Batch(batch)) = next(&mut records).await {

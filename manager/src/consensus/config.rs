@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::{SnapshotPolicy, StepDownPolicy};
 use skep_proto::transport::Credentials;
-use skep_proto::{Error, Result};
+use skep_proto::{Error, Result, host};
 
 use super::types::RaftId;
 use crate::keys::ManagerKeys;
@@ -113,9 +113,9 @@ impl Config {
             // still hear it can elect one that has a quorum.
             quorum_loss_probe_interval: Some(2 * max),
             removed_leader_step_down: StepDownPolicy::After(2 * heartbeat),
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),
-            max_in_snapshot_log_to_keep: KEPT_ENTRIES,
-            purge_batch_size: 64,
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(host::threshold(SNAPSHOT_ENTRIES)),
+            max_in_snapshot_log_to_keep: host::threshold(KEPT_ENTRIES),
+            purge_batch_size: host::threshold(64),
             replication_lag_threshold: 2 * SNAPSHOT_ENTRIES,
             install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
             max_payload_entries: MESSAGE_ENTRIES_MAX,

@@ -41,7 +41,7 @@ use openraft::impls::ProgressResponder;
 use openraft::vote::RaftLeaderId;
 use skep_proto::v1::Transaction;
 use skep_proto::v1::raft_server::RaftServer;
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Code, Error, Result, host};
 use tokio::sync::{broadcast, mpsc, watch};
 
 pub use config::{Config, Timers};
@@ -253,7 +253,7 @@ impl Consensus {
     /// drops the older keys.
     pub async fn seal_anew(&self) -> Result<()> {
         let core = self.core.clone();
-        let sealed = self.threads.handle().spawn_blocking(move || {
+        let sealed = host::spawn_blocking(move || {
             // The store is closed, and is re-encrypted when it is opened the next time.
             let Some(store) = core.store.upgrade() else {
                 return Ok(());

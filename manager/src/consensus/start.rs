@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use skep_proto::v1::RaftLinkBeat;
-use skep_proto::{Error, Result};
+use skep_proto::{Error, Result, host};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
@@ -35,6 +35,13 @@ pub(super) struct Threads {
 
 impl Threads {
     fn new(stop: CancellationToken) -> Result<Self> {
+        if host::is_simulated() {
+            return Ok(Self {
+                runtime: None,
+                handle: Handle::current(),
+                stop,
+            });
+        }
         let runtime = Builder::new_multi_thread()
             .worker_threads(THREADS)
             .max_blocking_threads(FILE_THREADS_MAX)
@@ -105,7 +112,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
     let published = Arc::new(Published::default());
     let (opened, config) = {
         let published = published.clone();
-        tokio::task::spawn_blocking(move || open(config, published))
+        host::spawn_blocking(move || open(config, published))
             .await
             .map_err(|error| stopped(&error))??
     };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use skep_proto::objects::Identified;
 use skep_proto::unlock::UnlockKey;
-use skep_proto::{Error, Result};
+use skep_proto::{Error, Result, host};
 use tokio_util::sync::CancellationToken;
 
 use super::ManagerKeys;
@@ -50,7 +50,7 @@ async fn settle(consensus: &Consensus, keys: &Arc<ManagerKeys>) -> Result<()> {
     };
     let changed = {
         let keys = keys.clone();
-        tokio::task::spawn_blocking(move || keys.lock_with(lock.as_ref(), version))
+        host::spawn_blocking(move || keys.lock_with(lock.as_ref(), version))
             .await
             .map_err(|e| Error::internal(e.to_string()))??
     };

@@ -6,13 +6,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::peer::{PeerInfo, PeerRole};
+use crate::host::Stream;
 
 /// Idle timeout for a client without a certificate, which connects for a single request.
 const IDLE_MAX: Duration = Duration::from_secs(15);
@@ -20,7 +20,7 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 /// TLS connection with the identity of its peer.
 #[derive(Debug)]
 pub struct TlsConnection {
-    pub(super) stream: TlsStream<TcpStream>,
+    pub(super) stream: TlsStream<Stream>,
     pub(super) info: PeerInfo,
     pub(super) stranger: Option<Stranger>,
     /// Semaphore permits that count the connection for as long as it is open.

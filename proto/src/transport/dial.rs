@@ -9,7 +9,6 @@ use rustls::ClientConfig;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::default_provider;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -18,7 +17,7 @@ use tower::service_fn;
 use super::begun::Servers;
 use super::credentials::{CredentialError, Credentials, root_store};
 use super::peer::PeerRole;
-use super::socket;
+use crate::host::{self, Stream};
 use crate::{Error, Result};
 
 /// Credentials of a client: the roots it verifies the server with, and its own certificate.
@@ -122,7 +121,7 @@ impl Connector {
     }
 
     /// Makes one attempt to connect, with TCP and TLS.
-    async fn open(self) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
+    async fn open(self) -> io::Result<TokioIo<TlsStream<Stream>>> {
         let config = self.trust.client(&self.addr).map_err(io::Error::other)?;
         let name = match self.options.node_id {
             Some(node_id) => ServerName::try_from(node_id).map_err(io::Error::other)?,
@@ -134,10 +133,10 @@ impl Connector {
             io::Error::new(io::ErrorKind::TimedOut, text)
         };
         let began = tokio::time::Instant::now();
-        let tcp = tokio::time::timeout_at(began + limit, TcpStream::connect(&self.addr))
+        let tcp = tokio::time::timeout_at(began + limit, host::connect(&self.addr))
             .await
             .map_err(|_| late(limit, "the host is gone or a firewall drops packets"))??;
-        socket::tune(&tcp, self.options.user_timeout)?;
+        tcp.tune(self.options.user_timeout)?;
         let handshake = TlsConnector::from(config).connect(name, tcp);
         let (limit, deadline) = match self.options.handshake_timeout {
             Some(own) => (own, tokio::time::Instant::now() + own),

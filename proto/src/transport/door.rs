@@ -3,13 +3,10 @@
 //! Connections are limited by source address during the TLS handshake, and by certificate after it,
 //! so that any number of hosts may share one address.
 
-use std::mem::MaybeUninit;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use socket2::SockRef;
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -20,7 +17,7 @@ use super::credentials::Credentials;
 use super::network::network;
 use super::peer::{Peer, PeerInfo, PeerRole};
 use super::serve::AcceptOptions;
-use super::socket;
+use crate::host::Stream;
 use crate::shares::Shares;
 
 /// Maximum connections with the certificate of one worker or operator.
@@ -78,8 +75,8 @@ impl Door {
     }
 
     /// Completes the TLS handshake; on failure, logs the reason and returns `None`.
-    pub async fn enter(&self, tcp: TcpStream, remote: SocketAddr) -> Option<TlsConnection> {
-        if let Err(error) = socket::tune(&tcp, self.options.user_timeout) {
+    pub async fn enter(&self, tcp: Stream, remote: SocketAddr) -> Option<TlsConnection> {
+        if let Err(error) = tcp.tune(self.options.user_timeout) {
             // The client has already closed the connection.
             tracing::debug!(%remote, %error, "cannot set up a connection");
             return None;
@@ -95,7 +92,7 @@ impl Door {
 
     async fn shake_hands(
         &self,
-        tcp: TcpStream,
+        tcp: Stream,
         remote: SocketAddr,
         source: IpAddr,
     ) -> Option<TlsConnection> {
@@ -145,7 +142,7 @@ impl Door {
     /// Waits for the client's whole first message, so that a silent client does not occupy a
     /// handshake slot. `None` if it does not come in time. The timeout is shorter if many
     /// clients are silent, above all on this address, because a working client sends at once.
-    async fn greeted(&self, tcp: &TcpStream, source: IpAddr) -> Option<()> {
+    async fn greeted(&self, tcp: &Stream, source: IpAddr) -> Option<()> {
         let place = self.silent_of.of(source).try_acquire_owned();
         let step = if place.is_ok() { GRACE } else { GRACE / 4 };
         let began = Instant::now();
@@ -166,7 +163,7 @@ impl Door {
     /// Waits for a handshake slot, first among the connections of the same address, then among all.
     async fn turn(
         &self,
-        tcp: &TcpStream,
+        tcp: &Stream,
         source: IpAddr,
     ) -> Option<(OwnedSemaphorePermit, SemaphorePermit<'_>)> {
         let turn = async {
@@ -175,8 +172,7 @@ impl Door {
         };
         let turn = timeout(self.options.turn_timeout, turn).await.ok()??;
         // A client that has closed the connection meanwhile needs no handshake.
-        let now = tcp.ready(tokio::io::Interest::READABLE).await.ok()?;
-        (!now.is_read_closed()).then_some(turn)
+        (!tcp.is_abandoned().await).then_some(turn)
     }
 
     /// Waits until the limits admit another client without a certificate.
@@ -206,7 +202,7 @@ impl Door {
 
 /// Waits until the first TLS record is there in full, or `HELLO_BYTES` of a long
 /// one. `None` if the client closes the connection or speaks another protocol.
-async fn greeting(tcp: &TcpStream) -> Option<()> {
+async fn greeting(tcp: &Stream) -> Option<()> {
     loop {
         let mut header = [0; HEADER_BYTES];
         let read = tcp.peek(&mut header).await.ok()?;
@@ -216,8 +212,8 @@ async fn greeting(tcp: &TcpStream) -> Option<()> {
         }
         if read == HEADER_BYTES {
             let whole = HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]));
-            let mut start = [MaybeUninit::uninit(); HELLO_BYTES];
-            let there = SockRef::from(tcp).peek(&mut start).ok()?;
+            // On the heap, so that connections that wait for their first byte stay small.
+            let there = tcp.peek(&mut vec![0; HELLO_BYTES]).await.ok()?;
             if there >= whole.min(HELLO_BYTES) {
                 return Some(());
             }
@@ -231,7 +227,7 @@ fn has_expired(peer: &Peer) -> bool {
     now.is_ok_and(|now| i128::from(peer.not_after_ns) < i128::try_from(now.as_nanos()).unwrap_or(0))
 }
 
-fn info(stream: &TlsStream<TcpStream>, remote: SocketAddr) -> PeerInfo {
+fn info(stream: &TlsStream<Stream>, remote: SocketAddr) -> PeerInfo {
     let peer = stream
         .get_ref()
         .1

@@ -31,6 +31,6 @@ pub use origin::{Behalf, Origin, VIA_METADATA};
 pub(crate) use peer::caller_of;
 pub use peer::{CERT_BACKDATE_NS, Caller, Inside, Peer, PeerInfo, PeerRole, caller, validity_ns};
 pub use serve::{
-    AcceptOptions, Accepted, accept, accept_apart, accept_by_role, accept_with, listen,
+    AcceptOptions, Accepted, accept, accept_apart, accept_by_role, accept_on, accept_with, listen,
 };
 pub use socket::tune;

@@ -14,6 +14,7 @@ use super::connection::TlsConnection;
 use super::credentials::Credentials;
 use super::door::Door;
 use super::peer::PeerRole;
+use crate::host::Listener;
 
 /// Length of the accept queue that is requested from the kernel, which may shorten it.
 const BACKLOG: u32 = 4_096;
@@ -92,7 +93,13 @@ pub fn accept_with(
         members: sender.clone(),
         strangers: sender,
     };
-    receive(listener, credentials, options, ways, Handle::current());
+    receive(
+        listener.into(),
+        credentials,
+        options,
+        ways,
+        Handle::current(),
+    );
     ReceiverStream::new(connections)
 }
 
@@ -111,7 +118,7 @@ pub fn accept_apart(
         members: others.clone(),
         strangers: others,
     };
-    receive(listener, credentials, options, ways, threads);
+    receive(listener.into(), credentials, options, ways, threads);
     [of_managers, of_others].map(ReceiverStream::new)
 }
 
@@ -130,6 +137,16 @@ pub struct Accepted {
 /// Accepts connections like [`accept_apart`], but with one stream per role.
 pub fn accept_by_role(
     listener: TcpListener,
+    credentials: Credentials,
+    options: AcceptOptions,
+    threads: Handle,
+) -> Accepted {
+    accept_on(listener.into(), credentials, options, threads)
+}
+
+/// Accepts connections like [`accept_by_role`], on a listener that may be simulated.
+pub fn accept_on(
+    listener: Listener,
     credentials: Credentials,
     options: AcceptOptions,
     threads: Handle,
@@ -180,7 +197,7 @@ impl Ways {
 
 /// Accepts connections until the receiver of a channel in `ways` is dropped.
 fn receive(
-    listener: TcpListener,
+    listener: Listener,
     credentials: Credentials,
     options: AcceptOptions,
     ways: Ways,

@@ -150,7 +150,7 @@ pub async fn run<R: Runtime>(
             Meter::Kernel => {
                 let tables = networks.tables().borrow().clone();
                 // Reads on a blocking thread, because the kernel may sum the counters of many CPUs.
-                let read = tokio::task::spawn_blocking(move || {
+                let read = skep_proto::host::spawn_blocking(move || {
                     let reading = kernel.read(&tasks, &tables);
                     (kernel, reading)
                 });

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use prost::Message;
+use skep_proto::host;
 use skep_proto::v1::NetworkTables;
 use tokio::sync::{Notify, watch};
 
@@ -104,7 +105,7 @@ impl Journal {
         loop {
             self.changed.notified().await;
             let (journal, tables) = (self.clone(), tables.clone());
-            let written = tokio::task::spawn_blocking(move || journal.flush(&tables, size)).await;
+            let written = host::spawn_blocking(move || journal.flush(&tables, size)).await;
             match written {
                 Ok(Ok(now)) => {
                     size = now;

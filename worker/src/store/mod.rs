@@ -19,6 +19,7 @@ use std::time::Duration;
 use prost::Message;
 use skep_proto::Error;
 use skep_proto::format::{self, Format};
+use skep_proto::host;
 use skep_proto::v1::{Assignment, ManagerPeer, TaskPlace, TaskSpec, TaskStatus};
 use tokio::sync::Notify;
 
@@ -181,7 +182,7 @@ impl Store {
         loop {
             self.changed.notified().await;
             let store = self.clone();
-            let written = tokio::task::spawn_blocking(move || store.flush()).await;
+            let written = host::spawn_blocking(move || store.flush()).await;
             if matches!(written, Ok(false)) {
                 tokio::time::sleep(RETRY).await;
                 self.changed.notify_one();

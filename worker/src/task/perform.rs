@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use skep_proto::host;
 use skep_proto::names::EPHEMERAL_LABEL;
 use skep_proto::v1::{Assignment, TaskSpec};
 use tokio::sync::mpsc;
@@ -63,7 +64,7 @@ async fn create<R: Runtime>(
         return runtime.create(assignment, &[]).await;
     }
     let asked = assignment.clone();
-    let mounts = tokio::task::spawn_blocking(move || files.place(&asked))
+    let mounts = host::spawn_blocking(move || files.place(&asked))
         .await
         .map_err(|e| RuntimeError::Unavailable(format!("writing secrets and configs: {e}")))??;
     runtime.create(assignment, &mounts).await

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_proto::companions;
+use skep_proto::host;
 use tokio::task::JoinHandle;
 
 use super::Tasks;
@@ -76,7 +77,7 @@ impl<R: Runtime> Tasks<R> {
             .as_ref()
             .is_none_or(JoinHandle::is_finished)
         {
-            self.fence.saving = Some(tokio::task::spawn_blocking(move || {
+            self.fence.saving = Some(host::spawn_blocking(move || {
                 if let Err(error) = lease.save() {
                     tracing::debug!(%error, "cannot save the time of the last heartbeat");
                 }

@@ -16,6 +16,7 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use skep_proto::host;
 use skep_proto::v1::raft_client::RaftClient;
 use skep_proto::v1::{
     RaftHelloRequest, RaftTransferRequest, RaftVoteRequest, RaftVoteResponse, SnapshotChunk,
@@ -301,7 +302,7 @@ fn chunks(
         let file = file.clone();
         async move {
             let offset = offset.filter(|offset| *offset < length)?;
-            let read = tokio::task::spawn_blocking(move || file.chunk(offset, CHUNK_BYTES)).await;
+            let read = host::spawn_blocking(move || file.chunk(offset, CHUNK_BYTES)).await;
             let data = match read {
                 Ok(Ok(data)) => data,
                 // Ends the stream; the receiver notices that it got less than announced.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
+use skep_proto::host;
 use skep_proto::v1::{RaftHelloRequest, RaftLinkBeat};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -171,7 +171,7 @@ impl Keeper {
     /// Whether the address refuses connections. Only a refusal proves that the process is gone;
     /// silence may be the network.
     async fn nobody_listens(&self) -> bool {
-        match tokio::time::timeout(KNOCK_TIMEOUT, TcpStream::connect(&self.addr)).await {
+        match tokio::time::timeout(KNOCK_TIMEOUT, host::connect(&self.addr)).await {
             Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
             Ok(Ok(_)) | Err(_) => false,
         }

@@ -16,7 +16,7 @@ use skep_proto::v1::{
     RaftSnapshotResponse, RaftStepDownRequest, RaftStepDownResponse, RaftTransferRequest,
     RaftTransferResponse, RaftVoteRequest, RaftVoteResponse, SnapshotChunk,
 };
-use skep_proto::{Error, LEVEL};
+use skep_proto::{Error, LEVEL, host};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::consensus::convert::{
@@ -24,7 +24,7 @@ use crate::consensus::convert::{
 };
 use crate::consensus::core::Core;
 use crate::consensus::members::Change;
-use crate::consensus::store::{SNAPSHOT_BYTES_MAX, SealedWriter, Sealer, SnapshotFile};
+use crate::consensus::store::{SNAPSHOT_BYTES_MAX, SealedWriter, SnapshotFile};
 use crate::consensus::types::{Member, RaftId, Snapshot, TypeConfig, Vote};
 use crate::identity::authorize_member;
 
@@ -330,26 +330,24 @@ impl RaftService {
             .place
             .snapshots()
             .join(format!("{}.part", rand::random::<u64>()));
-        let (sender, receiver) = tokio::sync::mpsc::channel(4);
-        let written = tokio::task::spawn_blocking({
+        let mut file = blocking({
             let (path, sealer) = (path.clone(), self.0.place.sealer().clone());
-            move || write(&path, &sealer, receiver)
-        });
+            move || SealedWriter::create(&path, &sealer)
+        })
+        .await?;
         let mut received = 0;
         let mut chunk = Some(first);
         while let Some(SnapshotChunk { data, .. }) = chunk {
             received += data.len() as u64;
-            if received > total || sender.send(data).await.is_err() {
+            if received > total {
                 break;
             }
+            file = blocking(move || file.write_all(&data).map(|()| file)).await?;
             chunk = next(&mut chunks).await?;
         }
-        drop(sender);
-        written
-            .await
-            .map_err(|e| Status::internal(e.to_string()))??;
         let sealer = self.0.place.sealer().clone();
-        let checked = tokio::task::spawn_blocking(move || {
+        let checked = blocking(move || {
+            file.finish()?;
             let file = SnapshotFile::open(&path, &sealer)?;
             if file.length() != total {
                 let text = format!("the snapshot has {} of {total} bytes", file.length());
@@ -364,10 +362,7 @@ impl RaftService {
                 snapshot: file,
             })
         });
-        let snapshot = checked
-            .await
-            .map_err(|e| Status::internal(e.to_string()))??;
-        Ok((vote, snapshot))
+        Ok((vote, checked.await?))
     }
 }
 
@@ -377,14 +372,9 @@ async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<SnapshotCh
         .map_err(|_| Status::deadline_exceeded("the snapshot stopped coming"))?
 }
 
-fn write(
-    path: &std::path::Path,
-    sealer: &Sealer,
-    mut chunks: tokio::sync::mpsc::Receiver<bytes::Bytes>,
-) -> std::io::Result<()> {
-    let mut file = SealedWriter::create(path, sealer)?;
-    while let Some(chunk) = chunks.blocking_recv() {
-        file.write_all(&chunk)?;
-    }
-    file.finish()
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Result<T, Status> {
+    let done = host::spawn_blocking(work).await;
+    Ok(done.map_err(|error| Status::internal(error.to_string()))??)
 }

@@ -4,6 +4,7 @@ use std::io;
 
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
+use skep_proto::host;
 use tokio::sync::mpsc;
 
 use super::Store;
@@ -20,9 +21,9 @@ impl Flusher {
     /// Starts the flushing thread.
     pub fn start(store: Store) -> io::Result<Self> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        std::thread::Builder::new()
-            .name("skep-flush".into())
-            .spawn(move || run(&store, receiver))?;
+        host::spawn_consumer("skep-flush", receiver, WAITING_MAX, move |waiting| {
+            flush(&store, waiting);
+        })?;
         Ok(Self(sender))
     }
 
@@ -49,21 +50,12 @@ fn stopped() -> io::Error {
     io::Error::other("the store is closed")
 }
 
-fn run(store: &Store, mut receiver: mpsc::Receiver<IOFlushed<TypeConfig>>) {
-    let mut waiting = Vec::with_capacity(64);
-    while let Some(first) = receiver.blocking_recv() {
-        waiting.push(first);
-        while waiting.len() < WAITING_MAX
-            && let Ok(next) = receiver.try_recv()
-        {
-            waiting.push(next);
-        }
-        let result = store.flush();
-        for callback in waiting.drain(..) {
-            callback.io_completed(match &result {
-                Ok(()) => Ok(()),
-                Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
-            });
-        }
+fn flush(store: &Store, waiting: Vec<IOFlushed<TypeConfig>>) {
+    let result = store.flush();
+    for callback in waiting {
+        callback.io_completed(match &result {
+            Ok(()) => Ok(()),
+            Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+        });
     }
 }

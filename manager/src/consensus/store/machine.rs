@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
+use skep_proto::host;
 use tokio::sync::{broadcast, watch};
 
 use super::meta::put_applied;
@@ -223,7 +224,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work)
+    host::spawn_blocking(work)
         .await
         .unwrap_or_else(|error| Err(io::Error::other(error)))
 }

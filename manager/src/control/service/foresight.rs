@@ -8,7 +8,7 @@ use skep_proto::v1::{
     CheckRequest, CheckResponse, CheckRightsRequest, Explanation, PlanRequest, PlanResponse,
     Problem,
 };
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Code, Error, Result, host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{ControlService, PLANS_MAX};
@@ -43,7 +43,7 @@ async fn run<T: Send + 'static>(
     what: &str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let done = tokio::task::spawn_blocking(move || {
+    let done = host::spawn_blocking(move || {
         let _until_done = place;
         work()
     });

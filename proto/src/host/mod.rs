@@ -1,0 +1,108 @@
+//! Sockets and threads of the host, which a simulator can replace.
+//!
+//! Managers and workers reach each other and leave their Tokio runtime only through this module, so
+//! that a whole swarm can run deterministically on one thread. The `clippy.toml` of each of these
+//! crates bans the ways around it. Clocks, random numbers and files need no seam, because the
+//! simulator replaces them in the C library.
+
+#![allow(clippy::disallowed_methods)]
+
+mod net;
+
+use std::cell::RefCell;
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+pub use net::{Listener, SimulatedListener, SimulatedStream, Stream, connect, listen};
+
+/// Boxed future of a [`Simulation`].
+pub type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// Network and threads of a simulated host.
+pub trait Simulation {
+    /// Connects to `host:port`.
+    fn connect(&self, addr: &str) -> Pending<io::Result<Box<dyn SimulatedStream>>>;
+
+    /// Listens at an address.
+    fn listen(&self, addr: SocketAddr) -> io::Result<Box<dyn SimulatedListener>>;
+
+    /// Waits for as long as work on another thread would take. The work then runs at once.
+    fn blocking_delay(&self) -> Pending<()>;
+
+    /// Returns a value for a threshold that a short simulation would never reach.
+    fn threshold(&self, usual: u64) -> u64;
+}
+
+thread_local! {
+    static SIMULATION: RefCell<Option<Rc<dyn Simulation>>> = const { RefCell::new(None) };
+}
+
+/// Replaces the host for all code on this thread.
+pub fn simulate(simulation: Rc<dyn Simulation>) {
+    SIMULATION.set(Some(simulation));
+}
+
+fn simulation() -> Option<Rc<dyn Simulation>> {
+    SIMULATION.with_borrow(Clone::clone)
+}
+
+/// Whether this thread runs a simulation, and so must not start others.
+pub fn is_simulated() -> bool {
+    simulation().is_some()
+}
+
+/// Returns `usual`, or a lower value in a simulation, so that what is rare happens there too.
+pub fn threshold(usual: u64) -> u64 {
+    simulation().map_or(usual, |simulation| simulation.threshold(usual))
+}
+
+/// Runs `work` where it may block on a disk or use a processor for long. It must not wait for a
+/// Tokio task.
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    let Some(simulation) = simulation() else {
+        return tokio::task::spawn_blocking(work);
+    };
+    let delay = simulation.blocking_delay();
+    tokio::spawn(async move {
+        delay.await;
+        work()
+    })
+}
+
+/// Starts a thread that passes what has arrived in `queue` to `work`, in batches of up to
+/// `batch_max`, until all senders are dropped.
+pub fn spawn_consumer<T: Send + 'static>(
+    name: &str,
+    mut queue: mpsc::Receiver<T>,
+    batch_max: usize,
+    mut work: impl FnMut(Vec<T>) + Send + 'static,
+) -> io::Result<()> {
+    let mut batch = Vec::new();
+    if is_simulated() {
+        tokio::spawn(async move {
+            while queue.recv_many(&mut batch, batch_max).await > 0 {
+                let delay = simulation().map(|simulation| simulation.blocking_delay());
+                if let Some(delay) = delay {
+                    delay.await;
+                }
+                work(std::mem::take(&mut batch));
+            }
+        });
+        return Ok(());
+    }
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    thread.spawn(move || {
+        while queue.blocking_recv_many(&mut batch, batch_max) > 0 {
+            work(std::mem::take(&mut batch));
+        }
+    })?;
+    Ok(())
+}
