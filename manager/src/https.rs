@@ -8,8 +8,7 @@ use rustls::crypto::ring::default_provider;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use skep_proto::host;
-use tokio::net::TcpStream;
+use skep_proto::host::{self, Stream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -22,10 +21,10 @@ static SYSTEM: Mutex<Option<(Instant, Arc<ClientConfig>)>> = Mutex::new(None);
 /// Performs the TLS handshake with the server `host`. `authorities`: the trusted CAs, PEM; `None`:
 /// the system's. An error is a clause about the server, for operators.
 pub async fn begin(
-    stream: TcpStream,
+    stream: Stream,
     host: &str,
     authorities: Option<&[u8]>,
-) -> Result<TlsStream<TcpStream>, String> {
+) -> Result<TlsStream<Stream>, String> {
     let config = match authorities {
         Some(pem) => own(pem)?,
         None => host::spawn_blocking(system)

@@ -10,10 +10,10 @@ use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
+use skep_proto::host::connect;
 use skep_proto::objects::Filed;
 use skep_proto::v1::PrometheusMeasure;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 use crate::https;
 use crate::state::World;
@@ -90,7 +90,7 @@ impl Server {
         let uri = format!("{url}/api/v1/query?query={query}");
         let uri: Uri = uri.parse().map_err(|_| "is no URL".to_owned())?;
         let is_https = uri.scheme_str() == Some("https");
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let host = uri.host().unwrap_or_default();
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let authority = uri.authority().map_or("", |authority| authority.as_str());
@@ -99,7 +99,8 @@ impl Server {
             request = request.header(AUTHORIZATION, value);
         }
         let request = request.body(Empty::new()).map_err(|e| unreachable(&e))?;
-        let stream = TcpStream::connect((host, port)).await;
+        let stream = connect(&format!("{host}:{port}")).await;
+        let host = host.trim_matches(['[', ']']);
         let stream = stream.map_err(|error| unreachable(&error))?;
         match is_https {
             true => {

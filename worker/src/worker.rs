@@ -130,9 +130,18 @@ impl Worker {
 
     /// Starts a worker on any runtime. It receives network tables but creates no networks.
     pub async fn start_on<R: Runtime>(config: WorkerConfig, runtime: Arc<R>) -> Result<Self> {
+        Self::start_described(config, runtime, watch::Sender::default()).await
+    }
+
+    /// Starts like [`Self::start_on`]. The caller keeps the port for other nodes and the volumes in
+    /// `description` up to date.
+    pub async fn start_described<R: Runtime>(
+        config: WorkerConfig,
+        runtime: Arc<R>,
+        description: watch::Sender<NodeDescription>,
+    ) -> Result<Self> {
         let networks = Networks::new(&config.node_id, None);
-        let (board, description) = Default::default();
-        Self::start_with(config, runtime, networks, board, description).await
+        Self::start_with(config, runtime, networks, Arc::default(), description).await
     }
 
     /// `describe_sender` has what only a Docker Engine provides: the port for other nodes, and volumes.

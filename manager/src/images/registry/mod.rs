@@ -14,7 +14,7 @@ use hyper::header::{
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
-use tokio::net::TcpStream;
+use skep_proto::host::connect;
 
 use crate::https;
 use crate::prometheus::escaped;
@@ -222,13 +222,14 @@ impl Registries {
         let lost = |error: &dyn std::fmt::Display| {
             Fault::Unreachable(format!("cannot be reached: {error}"))
         };
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let host = uri.host().unwrap_or_default();
         let authority = uri.authority().map_or("", |authority| authority.as_str());
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let request = request.uri(path).header(HOST, authority);
         let request = request.body(Full::new(body)).map_err(|e| lost(&e))?;
         let port = uri.port_u16().unwrap_or(443);
-        let stream = TcpStream::connect((host, port)).await;
+        let stream = connect(&format!("{host}:{port}")).await;
+        let host = host.trim_matches(['[', ']']);
         let stream = stream.map_err(|error| lost(&error))?;
         let stream = https::begin(stream, host, self.authorities.as_deref()).await;
         let stream = TokioIo::new(stream.map_err(Fault::Unreachable)?);

@@ -179,7 +179,7 @@ async fn start(folder: &Path) -> (Server, String, Registries) {
         .unwrap();
     let server = Server(child);
     for _ in 0..600 {
-        if TcpStream::connect(&addr).await.is_ok() {
+        if tokio::net::TcpStream::connect(&addr).await.is_ok() {
             let authorities = Some(certificate.into_bytes());
             return (server, addr, Registries { authorities });
         }
