@@ -85,10 +85,7 @@ impl Host {
         let node = match self.data.node() {
             Ok(None) => return,
             Ok(Some(node)) => node,
-            Err(error) => {
-                tracing::error!(%error, hint = error.hint, "this node cannot start");
-                return self.set(State::Error(error.to_string()));
-            }
+            Err(error) => return self.cannot_start(&error),
         };
         match self.keys.locked(&self.data) {
             Ok(Some(locked)) => {
@@ -97,10 +94,7 @@ impl Host {
                 return self.set(State::Locked(locked));
             }
             Ok(None) => {}
-            Err(error) => {
-                tracing::error!(%error, hint = error.hint, "this node cannot start");
-                return self.set(State::Error(error.to_string()));
-            }
+            Err(error) => return self.cannot_start(&error),
         }
         self.set(State::Pending);
         if self.try_resume(&node).await.is_ok() {
@@ -115,9 +109,7 @@ impl Host {
                     () = tokio::time::sleep(pause) => {}
                 }
                 pause = (pause * 2).min(RESUME_PAUSE_MAX);
-                // The host may have left or joined another swarm in the meantime.
-                let still = matches!(host.data.node(), Ok(Some(now)) if now == node);
-                if !still || host.active().is_some() || host.try_resume(&node).await.is_ok() {
+                if host.try_resume(&node).await.is_ok() {
                     return;
                 }
             }
@@ -134,8 +126,21 @@ impl Host {
         })
     }
 
+    /// Logs why the node does not start, and keeps the reason and the remedy for clients.
+    fn cannot_start(&self, error: &Error) {
+        tracing::error!(%error, hint = error.hint, "this node cannot start");
+        self.set(State::Error(match error.hint.as_str() {
+            "" => error.to_string(),
+            hint => format!("{error}; {hint}"),
+        }));
+    }
+
     async fn try_resume(self: &Arc<Self>, node: &NodeFile) -> Result<()> {
         let _changing = self.changing.lock().await;
+        // In the meantime the host may have left, joined another swarm or forced a new cluster.
+        if self.active().is_some() || !matches!(self.data.node(), Ok(Some(now)) if now == *node) {
+            return Ok(());
+        }
         let started = async {
             let files = self.certificates()?.ok_or_else(|| {
                 Error::precondition("this node's certificates are gone").hint(
@@ -151,8 +156,7 @@ impl Host {
                 Ok(())
             }
             Err(error) => {
-                tracing::error!(%error, hint = error.hint, "this node cannot start");
-                self.set(State::Error(error.to_string()));
+                self.cannot_start(&error);
                 Err(error)
             }
         }
@@ -251,7 +255,7 @@ impl Host {
                 })
             }
             Err(error) => {
-                self.set(State::Error(error.to_string()));
+                self.cannot_start(&error);
                 Err(error)
             }
         }
