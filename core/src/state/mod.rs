@@ -15,6 +15,7 @@ pub(crate) mod check;
 pub mod cluster;
 pub(crate) mod departure;
 pub mod description;
+mod difference;
 pub mod file;
 mod id;
 mod index;

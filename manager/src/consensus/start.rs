@@ -120,7 +120,14 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
         store,
         log,
         machine,
+        lost_writes,
     } = opened;
+    if lost_writes {
+        tracing::warn!(
+            dir = %config.dir.display(),
+            "the Raft store has lost acknowledged writes: its write-ahead log was damaged"
+        );
+    }
     let (place, weak) = (store.place().clone(), store.weak());
     drop(store);
     let evidence = Arc::new(Evidence::default());
@@ -158,7 +165,8 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
 }
 
 fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config)> {
-    let opened = store::open(&config.dir, config.keys.clone(), published)?;
+    let force = config.force_new_cluster;
+    let mut opened = store::open(&config.dir, config.keys.clone(), published, force)?;
     let failed = |what: &str, error: io::Error| {
         Error::internal(format!("cannot {what}: {error}"))
             .hint("make room on the disk or repair it, then start again")
@@ -167,7 +175,7 @@ fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config
         .store
         .identity(config.raft_id)
         .map_err(|error| failed("give this manager its name", error))?;
-    if config.force_new_cluster {
+    if force {
         let me = Member {
             node_id: config.node_id.clone(),
             addr: config.addr.clone(),
@@ -176,6 +184,7 @@ fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config
             .store
             .force_alone(config.raft_id, me)
             .map_err(|error| failed("make a cluster of this manager alone", error))?;
+        opened.lost_writes = false;
     }
     Ok((opened, config))
 }

@@ -67,7 +67,7 @@ async fn a_store_of_the_first_version_opens_object_by_object() {
     let Some(Found::Open(keys)) = ManagerKeys::load(&path).unwrap() else {
         panic!("the fixture has its key");
     };
-    let mut opened = open(&raft, keys, Arc::default()).unwrap();
+    let mut opened = open(&raft, keys, Arc::default(), false).unwrap();
 
     let (version, objects) = backed_up();
     let world = opened.store.world().unwrap();

@@ -35,6 +35,8 @@ impl Store {
         put_entry(&mut batch, &Entry::new(at, EntryPayload::Membership(group)));
         put_vote(&mut batch, &Vote::new(term, me));
         self.write(batch)?;
-        self.flush()
+        self.flush()?;
+        // From here on, this log is the swarm's history, whatever it has lost.
+        self.place().clear_lost_writes()
     }
 }

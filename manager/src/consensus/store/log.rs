@@ -42,46 +42,21 @@ impl LogStore {
             voted: None,
         }
     }
-
-    /// Rejects a log in which entries are missing: in the middle, after the purged ones, or up to
-    /// the applied index.
-    pub(super) fn check(&self) -> io::Result<()> {
-        let purged = self.store.purged()?;
-        let next = purged.map_or(0, |id| id.index + 1);
-        let mut expected = None;
-        for item in self.store.log_range(0, None)? {
-            let (index, _) = item?;
-            if let Some(expected) = expected
-                && index != expected
-            {
-                return Err(malformed(format!("log entry {expected} is missing")));
-            }
-            expected = Some(index + 1);
-        }
-        let last = self.store.last_log()?.map(|entry| entry.log_id);
-        let first = self
-            .store
-            .log_range(0, None)?
-            .next()
-            .transpose()?
-            .map(|(index, _)| index);
-        if let Some(first) = first
-            && first > next
-        {
-            return Err(malformed(format!("log entry {next} is missing")));
-        }
-        let applied = self.store.applied()?.last_log_id;
-        if applied.map(|id| id.index) > last.or(purged).map(|id| id.index) {
-            return Err(malformed(format!(
-                "the state is that of log entry {}, which is missing",
-                applied.map_or(0, |id| id.index)
-            )));
-        }
-        self.store.vote().map(|_| ())
-    }
 }
 
 impl Store {
+    /// Rejects a log in which entries are missing, in the middle or after the purged ones.
+    pub(super) fn check_log(&self) -> io::Result<()> {
+        let first = self.purged()?.map_or(0, |id| id.index + 1);
+        for (next, item) in (first..).zip(self.log_range(first, None)?) {
+            if item?.0 != next {
+                return Err(malformed(format!("log entry {next} is missing")));
+            }
+        }
+        self.last_log()?;
+        self.vote().map(|_| ())
+    }
+
     /// Returns the entries from `start` up to `end`, still encrypted.
     fn log_range(
         &self,
@@ -130,7 +105,12 @@ impl Store {
         entry_in(entry)
     }
 
-    fn entries(&self, start: u64, end: Option<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    pub(super) fn entries(
+        &self,
+        start: u64,
+        end: Option<u64>,
+        bytes_max: usize,
+    ) -> io::Result<Vec<Entry>> {
         let (mut entries, mut bytes) = (Vec::new(), 0usize);
         for item in self.log_range(start, end)? {
             let (index, value) = item?;

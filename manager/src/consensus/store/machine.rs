@@ -11,11 +11,11 @@ use skep_proto::host;
 use tokio::sync::{broadcast, watch};
 
 use super::meta::put_applied;
-use super::state::{put_changes, put_world};
+use super::state::put_changes;
 use super::{Batch, SnapshotFile, Store, snapshot};
 use crate::consensus::convert::malformed;
 use crate::consensus::types::{LogId, Response, Snapshot, SnapshotMeta, StoredGroup, TypeConfig};
-use crate::state::{Applied, Changed, World};
+use crate::state::{Applied, World};
 
 /// Maximum transactions that a subscriber of the change feed may lag behind.
 const FEED_MAX: usize = 4096;
@@ -138,7 +138,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         );
         let file = blocking(move || snapshot::write(&place, &at, &world)).await?;
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        *newest = Some((self.at.clone(), file.clone()));
+        if newest
+            .as_ref()
+            .is_none_or(|(other, _)| other.last_log_id <= self.at.last_log_id)
+        {
+            *newest = Some((self.at.clone(), file.clone()));
+        }
         Ok(Snapshot {
             meta: self.at.clone(),
             snapshot: file,
@@ -190,15 +195,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             if snapshot.verify()? != at {
                 return Err(malformed("a snapshot of something else than announced"));
             }
-            let world = snapshot.world()?;
-            let mut batch = Batch::default();
-            put_world(&mut batch, &world);
-            put_applied(&mut batch, &at);
-            store.prepare_for(&world)?;
-            store.write(batch)?;
-            // Flushes first, because the log before the snapshot is purged next and cannot be
-            // replayed.
-            store.flush()?;
+            let world = store.install(&at, &snapshot)?;
             let file = snapshot::adopt(store.place(), &snapshot, &at)?;
             Ok((world, file))
         })
@@ -207,7 +204,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.at = meta.clone();
         *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Some((meta.clone(), file));
         self.publish();
-        let applied = difference(&before, &self.world);
+        // One entry of the change feed stands for all the transactions that the snapshot skips.
+        let applied = Applied {
+            version: self.world.version(),
+            changed: self.world.changes_since(&before),
+            ..Applied::default()
+        };
         let _ = self.published.applied.send(Arc::new(applied));
         Ok(())
     }
@@ -227,41 +229,4 @@ async fn blocking<T: Send + 'static>(
     host::spawn_blocking(work)
         .await
         .unwrap_or_else(|error| Err(io::Error::other(error)))
-}
-
-/// Change feed entry for an installed snapshot, in place of the transactions that it skips.
-fn difference(before: &World, after: &World) -> Applied {
-    let mut changed = Vec::new();
-    if before.cluster() != after.cluster() {
-        changed.push(Changed::Cluster(
-            before.cluster().cloned(),
-            after.cluster().cloned(),
-        ));
-    }
-    macro_rules! table {
-        ($all:ident, $one:ident, $variant:ident) => {
-            for new in after.$all() {
-                let old = before.$one(skep_proto::objects::Identified::id(&**new));
-                if old != Some(new) {
-                    changed.push(Changed::$variant(old.cloned(), Some(new.clone())));
-                }
-            }
-            for old in before.$all() {
-                if after
-                    .$one(skep_proto::objects::Identified::id(&**old))
-                    .is_none()
-                {
-                    changed.push(Changed::$variant(Some(old.clone()), None));
-                }
-            }
-        };
-    }
-    table!(nodes, node, Node);
-    table!(services, service, Service);
-    table!(tasks, task, Task);
-    Applied {
-        version: after.version(),
-        changed,
-        ..Applied::default()
-    }
 }

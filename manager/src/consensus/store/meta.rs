@@ -19,8 +19,8 @@ const APPLIED: &[u8] = b"applied";
 impl Store {
     /// Returns this manager's Raft id; stores `proposed` if there is none yet.
     pub(in crate::consensus) fn identity(&self, proposed: RaftId) -> io::Result<RaftId> {
-        if let Some(me) = self.meta::<RaftLinkBeat>(ME)? {
-            return Ok(me.raft_id);
+        if let Some(me) = self.stored_identity()? {
+            return Ok(me);
         }
         let me = RaftLinkBeat {
             raft_id: proposed,
@@ -31,6 +31,10 @@ impl Store {
         self.write(batch)?;
         self.flush()?;
         Ok(proposed)
+    }
+
+    pub(super) fn stored_identity(&self) -> io::Result<Option<RaftId>> {
+        Ok(self.meta::<RaftLinkBeat>(ME)?.map(|me| me.raft_id))
     }
 
     pub(super) fn vote(&self) -> io::Result<Option<Vote>> {

@@ -4,7 +4,7 @@
 //! Writes reach the operating system at once and the disk through one [`flusher`] thread: writes
 //! that arrive during a flush share the next one (group commit). The state is written after the log
 //! entries that it results from, in the same write-ahead log, so any prefix that survives a crash
-//! is consistent.
+//! is consistent. A [`watermark`] tells such a prefix from a log that lost flushed writes.
 //!
 //! Every value is encrypted when written ([`Store::write`]) and decrypted when read
 //! ([`Store::unsealed`]); the database keys, which are ids, are not. Snapshots are encrypted files.
@@ -20,6 +20,7 @@ mod meta;
 #[cfg(test)]
 mod newer_format;
 mod open;
+mod recover;
 mod reseal;
 mod restored;
 mod sealed_file;
@@ -30,16 +31,18 @@ mod snapshot;
 mod state;
 #[cfg(test)]
 mod suite;
+mod watermark;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use rocksdb::{ColumnFamily, DB};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::batch::Batch;
+use self::watermark::Watermark;
 pub use log::LogStore;
 pub use machine::{Machine, Published};
 pub(super) use open::{Opened, open};
@@ -73,6 +76,8 @@ pub struct Store {
 #[derive(Debug)]
 struct Database {
     db: DB,
+    /// `None` if the database is read-only.
+    watermark: Option<Watermark>,
     /// Dropped after `db`, so it signals that the database is closed.
     _closed: DropGuard,
 }
@@ -104,6 +109,8 @@ pub struct Place {
     broken: Arc<AtomicBool>,
     /// Bytes of log entries appended since [`Place::take_large_log`] last returned true.
     log_bytes: Arc<AtomicUsize>,
+    /// Held while snapshot files are put in place and removed.
+    adopting: Arc<Mutex<()>>,
     sealer: Sealer,
 }
 
@@ -164,11 +171,12 @@ fn described(family: &str, key: &[u8]) -> String {
 }
 
 impl Store {
-    fn new(db: DB, dir: PathBuf, keys: Arc<ManagerKeys>) -> Self {
+    fn new(db: DB, watermark: Option<Watermark>, dir: PathBuf, keys: Arc<ManagerKeys>) -> Self {
         let closed = CancellationToken::new();
         Self {
             database: Arc::new(Database {
                 db,
+                watermark,
                 _closed: closed.clone().drop_guard(),
             }),
             place: Place {
@@ -176,6 +184,7 @@ impl Store {
                 closed,
                 broken: Arc::default(),
                 log_bytes: Arc::default(),
+                adopting: Arc::default(),
                 sealer: Sealer::new(keys),
             },
         }
@@ -232,9 +241,17 @@ impl Store {
 
     fn flush(&self) -> io::Result<()> {
         self.refuse_if_broken()?;
+        let sequence = self.db().latest_sequence_number();
         self.db()
             .flush_wal(true)
-            .map_err(|error| self.broke("flush", error))
+            .map_err(|error| self.broke("flush", error))?;
+        // The writes are safe even if the watermark stays behind.
+        if let Some(watermark) = &self.database.watermark
+            && let Err(error) = watermark.set(sequence)
+        {
+            tracing::debug!(%error, "cannot advance the Raft store's watermark");
+        }
+        Ok(())
     }
 
     fn refuse_if_broken(&self) -> io::Result<()> {

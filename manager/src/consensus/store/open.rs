@@ -13,6 +13,7 @@ use skep_proto::{Error, Result};
 
 use super::flusher::Flusher;
 use super::machine::Published;
+use super::watermark::{self, Watermark};
 use super::{FAMILIES, LogStore, Machine, Store, snapshot};
 use crate::keys::ManagerKeys;
 
@@ -39,6 +40,9 @@ pub struct Opened {
     pub log: LogStore,
     /// The state machine, with the state loaded.
     pub machine: Machine,
+    /// Whether writes are missing that this manager acknowledged, log entries or votes. Stays set
+    /// across restarts until [`super::Place::clear_lost_writes`].
+    pub lost_writes: bool,
 }
 
 /// Opens the store in `dir`, or creates one, and loads the state from it. Blocks; errors name the
@@ -46,40 +50,102 @@ pub struct Opened {
 ///
 /// Before anything is read, all data not encrypted with the newest of `keys` is re-encrypted: a
 /// store of a version without encryption, or one whose key rotation was interrupted.
-pub fn open(dir: &Path, keys: Arc<ManagerKeys>, published: Arc<Published>) -> Result<Opened> {
-    let store = open_database(dir, keys)?;
+///
+/// A store that lost acknowledged writes opens only if another voter has them, or by `force`.
+pub fn open(
+    dir: &Path,
+    keys: Arc<ManagerKeys>,
+    published: Arc<Published>,
+    force: bool,
+) -> Result<Opened> {
+    let store = open_database(dir, keys, force)?;
     store
         .seal_all_anew(&|| false)
         .map_err(|error| unusable(dir, "it cannot be sealed with its newest key", &error))?;
     let snapshot = snapshot::newest(store.place())
         .map_err(|error| unread(dir, "its snapshots cannot be read", error))?;
+    store
+        .check_log()
+        .map_err(|error| unusable(dir, "its log cannot be read", &error))?;
+    let snapshot = store
+        .recover(snapshot)
+        .map_err(|error| unread(dir, "its state and log cannot be reconciled", error))?;
+    let lost_writes = watermark::has_lost_writes(dir).map_err(|error| unwritable(dir, &error))?;
+    if lost_writes && !force {
+        require_other_voters(&store)?;
+    }
     let machine = Machine::load(store.clone(), published, snapshot)
         .map_err(|error| unusable(dir, "its state cannot be read", &error))?;
     let flusher = Flusher::start(store.clone()).map_err(|error| {
         Error::internal(format!("cannot start the disk flushing thread: {error}"))
     })?;
-    let log = LogStore::new(store.clone(), flusher);
-    log.check()
-        .map_err(|error| unusable(dir, "its log cannot be read", &error))?;
     Ok(Opened {
+        log: LogStore::new(store.clone(), flusher),
         store,
-        log,
         machine,
+        lost_writes,
     })
 }
 
-pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>) -> Result<Store> {
+pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>, force: bool) -> Result<Store> {
     FORMAT.open(dir)?;
-    let unwritable = |error: std::io::Error| {
-        Error::precondition(format!("cannot use {}: {error}", dir.display()))
-            .hint("the folder must exist on a writable disk and belong to the daemon's user")
-    };
+    let unwritable = |error: std::io::Error| unwritable(dir, &error);
     fs::create_dir_all(dir.join("snapshots")).map_err(unwritable)?;
     let path = dir.join("db");
-    let families = FAMILIES.map(|name| ColumnFamilyDescriptor::new(name, family_options()));
-    let db = DB::open_cf_descriptors(&database_options(), &path, families)
-        .map_err(|error| refused(dir, &path, &error))?;
-    Ok(Store::new(db, dir.to_owned(), keys))
+    let refused = |error: rocksdb::Error| refused(dir, &path, &error);
+    let families = || FAMILIES.map(|name| ColumnFamilyDescriptor::new(name, family_options()));
+    let flushed = Watermark::read(dir).map_err(unwritable)?;
+    let mut options = database_options();
+    // With a watermark, replay may stop at the first bad record, because it shows whether that
+    // record was flushed. Without one, only a last record that is cut short can be taken for torn.
+    options.set_wal_recovery_mode(if flushed.is_some() || force {
+        DBRecoveryMode::PointInTime
+    } else {
+        DBRecoveryMode::TolerateCorruptedTailRecords
+    });
+    if let Some(flushed) = flushed.filter(|sequence| *sequence > 0) {
+        // Read-only first, because opening for writes replaces the write-ahead log.
+        let db = DB::open_cf_descriptors_read_only(&options, &path, families(), false)
+            .map_err(refused)?;
+        if db.latest_sequence_number() < flushed {
+            if !force {
+                require_other_voters(&Store::new(db, None, dir.to_owned(), keys.clone()))?;
+            }
+            watermark::record_lost_writes(dir).map_err(unwritable)?;
+        }
+    }
+    options.create_if_missing(true);
+    options.create_missing_column_families(true);
+    let db = DB::open_cf_descriptors(&options, &path, families()).map_err(refused)?;
+    // Opening has flushed everything that it recovered.
+    let watermark = Watermark::reset(dir, db.latest_sequence_number()).map_err(unwritable)?;
+    Ok(Store::new(db, Some(watermark), dir.to_owned(), keys))
+}
+
+/// Refuses a store that lost acknowledged writes, unless another manager can supply them.
+fn require_other_voters(store: &Store) -> Result<()> {
+    let dir = store.place().dir();
+    let has_others = store
+        .has_other_voters()
+        .map_err(|error| unusable(dir, "its log cannot be read", &error))?;
+    if has_others {
+        return Ok(());
+    }
+    Err(Error::precondition(format!(
+        "{} has lost acknowledged writes: its write-ahead log is damaged or cut short, and it \
+         knows of no other manager that has them",
+        dir.display()
+    ))
+    .hint(
+        "keep a copy of the folder. Then restore a backup (`skep swarm leave --force`, `skep swarm \
+         restore FILE`), or go on without the lost writes (`skep swarm init --force-new-cluster`). \
+         If the swarm does have other managers, leave it by force and join again instead",
+    ))
+}
+
+fn unwritable(dir: &Path, error: &std::io::Error) -> Error {
+    Error::precondition(format!("cannot use {}: {error}", dir.display()))
+        .hint("the folder must exist on a writable disk and belong to the daemon's user")
 }
 
 fn refused(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
@@ -91,6 +157,7 @@ fn refused(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
     let corrupt = matches!(
         error.kind(),
         rocksdb::ErrorKind::Corruption
+            | rocksdb::ErrorKind::NotFound
             | rocksdb::ErrorKind::NotSupported
             | rocksdb::ErrorKind::InvalidArgument
     ) || text.contains("no such file")
@@ -120,12 +187,6 @@ fn unusable(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {
 
 fn database_options() -> Options {
     let mut options = Options::default();
-    options.create_if_missing(true);
-    options.create_missing_column_families(true);
-    // A torn last record comes from a crash and is cut off. Any other damage must be reported,
-    // because silently starting from an older log would break votes and acknowledgements already
-    // sent.
-    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_paranoid_checks(true);
     options.set_max_total_wal_size(WAL_BYTES_MAX);

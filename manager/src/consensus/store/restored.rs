@@ -27,7 +27,7 @@ pub fn create(
     term: u64,
     world: &World,
 ) -> Result<()> {
-    let store = open_database(dir, keys)?;
+    let store = open_database(dir, keys, false)?;
     write(&store, (me, member), term, world).map_err(|error| {
         Error::precondition(format!(
             "cannot write the state to {}: {error}",

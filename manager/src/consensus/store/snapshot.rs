@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use prost::Message;
@@ -229,9 +229,13 @@ pub fn write(place: &Place, meta: &SnapshotMeta, world: &World) -> io::Result<Sn
     adopt(place, &whole, meta)
 }
 
-/// Makes a complete, verified snapshot the newest, and removes older ones. A file in this folder is
+/// Puts a complete, verified snapshot in place, and removes older ones. A file in this folder is
 /// renamed, unless it is encrypted with a key that is being dropped; any other is copied.
 pub fn adopt(place: &Place, whole: &SnapshotFile, meta: &SnapshotMeta) -> io::Result<SnapshotFile> {
+    let _adopting = place
+        .adopting
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     let _sealing = place.sealer().sealing();
     let (folder, name) = (place.snapshots(), name_of(meta));
     let path = folder.join(&name);
@@ -244,8 +248,9 @@ pub fn adopt(place: &Place, whole: &SnapshotFile, meta: &SnapshotMeta) -> io::Re
     File::open(&folder)?.sync_all()?;
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        let other = entry.file_name();
-        if other.to_string_lossy().ends_with(".snapshot") && other.to_string_lossy() != name {
+        let other = entry.file_name().to_string_lossy().into_owned();
+        // Names sort by log position. A newer snapshot may have arrived while this one was built.
+        if other.ends_with(".snapshot") && other < name {
             fs::remove_file(entry.path())?;
         }
     }

@@ -12,7 +12,7 @@ use openraft::{EntryPayload, RaftLogReader, StorageError};
 use skep_proto::Code;
 use tempfile::TempDir;
 
-use super::{LogStore, Machine, Opened, Place, open};
+use super::{LogStore, Machine, Opened, Place, Published, open};
 use crate::consensus::types::{Entry, LeaderId, LogId, Proposal, TypeConfig};
 use crate::keys::{Found, ManagerKeys};
 
@@ -27,12 +27,20 @@ impl Disk {
     }
 
     pub fn open(&mut self) -> Result<Opened, skep_proto::Error> {
-        let opened = open(self.0.path(), self.keys(), Arc::default())?;
+        self.open_with(false, Arc::default())
+    }
+
+    pub fn open_with(
+        &mut self,
+        force: bool,
+        published: Arc<Published>,
+    ) -> Result<Opened, skep_proto::Error> {
+        let opened = open(self.0.path(), self.keys(), published, force)?;
         self.1.push(opened.store.place().clone());
         Ok(opened)
     }
 
-    fn keys(&self) -> Arc<ManagerKeys> {
+    pub fn keys(&self) -> Arc<ManagerKeys> {
         let path = crate::keys::path(self.0.path());
         match ManagerKeys::load(&path).unwrap() {
             Some(Found::Open(keys)) => keys,
@@ -115,7 +123,7 @@ fn a_folder_that_cannot_be_made_is_said_plainly() {
     let file = dir.path().join("file");
     std::fs::write(&file, b"").unwrap();
     let keys = ManagerKeys::create(&dir.path().join("keys"), false).unwrap();
-    let error = open(&file.join("data"), keys, Arc::default())
+    let error = open(&file.join("data"), keys, Arc::default(), false)
         .map(|_| ())
         .unwrap_err();
     assert_eq!(error.code(), Code::Precondition);
@@ -137,50 +145,6 @@ pub(super) async fn append(log: &mut LogStore, entries: Vec<Entry>) {
         .await
         .unwrap();
     flushed.await.unwrap().unwrap();
-}
-
-fn write_ahead_log(disk: &Disk) -> std::path::PathBuf {
-    std::fs::read_dir(disk.0.path().join("db"))
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .filter(|path| path.extension().is_some_and(|e| e == "log"))
-        .max_by_key(|path| path.metadata().unwrap().len())
-        .unwrap()
-}
-
-#[tokio::test]
-async fn damage_inside_the_log_is_said_and_nothing_is_forgotten_silently() {
-    let mut disk = Disk::new();
-    let mut opened = disk.open().unwrap();
-    for n in 0..50 {
-        append(&mut opened.log, entries(n, n + 1)).await;
-    }
-    drop(opened);
-    disk.wait_closed();
-    let path = write_ahead_log(&disk);
-    let mut bytes = std::fs::read(&path).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 0x55;
-    std::fs::write(&path, bytes).unwrap();
-    let error = disk.open().map(|_| ()).unwrap_err();
-    assert!(error.message.contains("damaged"), "{error}");
-}
-
-#[tokio::test]
-async fn a_write_that_a_crash_cut_short_is_cut_off() {
-    let mut disk = Disk::new();
-    let mut opened = disk.open().unwrap();
-    append(&mut opened.log, entries(0, 20)).await;
-    append(&mut opened.log, entries(20, 21)).await;
-    drop(opened);
-    disk.wait_closed();
-    let path = write_ahead_log(&disk);
-    let length = path.metadata().unwrap().len();
-    let file = std::fs::File::options().write(true).open(&path).unwrap();
-    file.set_len(length - 10).unwrap();
-    let mut opened = disk.open().unwrap();
-    let state = opened.log.get_log_state().await.unwrap();
-    assert_eq!(state.last_log_id.map(|id| id.index), Some(19));
 }
 
 #[tokio::test]

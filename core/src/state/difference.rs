@@ -1,0 +1,54 @@
+//! Compares two states, for followers of the change feed when a snapshot replaces the state.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use super::{Changed, Id, World};
+
+impl World {
+    /// Returns the changes that lead from `before` to this state, in every table.
+    pub fn changes_since(&self, before: &Self) -> Vec<Changed> {
+        // No `..` here, so that a new table does not compile until it is compared.
+        let Self {
+            cluster,
+            nodes,
+            services,
+            tasks,
+            secrets,
+            configs,
+            networks,
+            volumes,
+            version: _,
+            index: _,
+            outcomes: _,
+            outcome_ages: _,
+        } = self;
+        let mut changed = Vec::new();
+        if before.cluster != *cluster {
+            changed.push(Changed::Cluster(before.cluster.clone(), cluster.clone()));
+        }
+        changed.extend(compare(&before.nodes, nodes, Changed::Node));
+        changed.extend(compare(&before.secrets, secrets, Changed::Secret));
+        changed.extend(compare(&before.configs, configs, Changed::Config));
+        changed.extend(compare(&before.networks, networks, Changed::Network));
+        changed.extend(compare(&before.volumes, volumes, Changed::Volume));
+        changed.extend(compare(&before.services, services, Changed::Service));
+        changed.extend(compare(&before.tasks, tasks, Changed::Task));
+        changed
+    }
+}
+
+fn compare<T: PartialEq>(
+    before: &OrdMap<Id, Arc<T>>,
+    after: &OrdMap<Id, Arc<T>>,
+    change: impl Fn(Option<Arc<T>>, Option<Arc<T>>) -> Changed,
+) -> Vec<Changed> {
+    let removed = before.keys().filter(|id| !after.contains_key(*id));
+    removed
+        .chain(after.keys())
+        .map(|id| (before.get(id), after.get(id)))
+        .filter(|(old, new)| old != new)
+        .map(|(old, new)| change(old.cloned(), new.cloned()))
+        .collect()
+}
