@@ -21,16 +21,18 @@
 //! > allow n1 privileged         permissions of tasks on the node
 //! > swarm preemption|binpack    settings of the swarm
 //! > n1 down|suspect|ready       the node's session ends, or is back
+//! > engine n1 away|full|ok      the node's engine does not answer, is out of disk, or works
 //! > fail web.1 WORDS            the newest live task of slot 1 fails, for that reason;
 //!                               `reject`: before it was started; `end`: exits 0;
-//!                               `lose`: its engine stopped it and restarts
+//!                               `lose`: its engine stopped it and restarts;
+//!                               `return`: its node gives it back unstarted
 //! > run job | stop web | start web | restart web
 //! > rebalance web [3]           > rebalancing 60 [2]: cool-down and moves of the controller
 //! > reset-home web 2
 //! > work                        workers carry out their assignments, until nothing changes
 //! > wait 5                      seconds pass
 //! > clock -3600                 corrects the leader's wrong clock by this many seconds
-//! > show web                    > explain web
+//! > show web                    > explain [web]
 //! > secret key one              creates a secret, or changes its content
 //! > rm-secret key               > secrets
 //! > network back [10.9.0.0/28] [--ingress]
@@ -59,7 +61,7 @@ use std::path::Path;
 use skep_core::planner::{Planner, explain};
 use skep_core::state::Nanos;
 use skep_core::testing::{SECOND, Swarm, cluster, create, host, joiner, spec};
-use skep_proto::names::Words;
+use skep_proto::names::{NOT_STARTED, OUT_OF_DISK, Words};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Affinity, Availability, Change, Concurrency, Condition, CreateFile, Dependency, FailureAction,
@@ -183,6 +185,21 @@ impl Stage {
                 };
                 self.commit(Some(Verb::NodeSeen(seen)))
             }
+            ["engine", name, state] => {
+                let mut node = self.node(name);
+                let description = node.description.get_or_insert_default();
+                description.engine.get_or_insert_default().error = match *state {
+                    "away" => "no answer",
+                    "full" => OUT_OF_DISK,
+                    _ => "",
+                }
+                .to_owned();
+                self.commit(Some(Verb::NodeSeen(NodeSeen {
+                    node_id: node.id().to_owned(),
+                    description: node.description,
+                    ..NodeSeen::default()
+                })))
+            }
             ["allow", name, word] => {
                 let node = self.node(name);
                 let mut spec = node.spec.clone().unwrap();
@@ -303,11 +320,15 @@ impl Stage {
                     ),
                 }
             }
-            [word @ ("fail" | "reject" | "end" | "lose"), slot, why @ ..] => {
+            [
+                word @ ("fail" | "reject" | "end" | "lose" | "return"),
+                slot,
+                why @ ..,
+            ] => {
                 let state = match *word {
                     "fail" => TaskState::Failed,
                     "reject" => TaskState::Rejected,
-                    "lose" => TaskState::Shutdown,
+                    "lose" | "return" => TaskState::Shutdown,
                     _ => TaskState::Complete,
                 };
                 let tasks = self.swarm.world.tasks();
@@ -317,7 +338,11 @@ impl Stage {
                 let mut verb = report(live.unwrap(), state);
                 if let Verb::ReportStatuses(reports) = &mut verb {
                     for report in &mut reports.reports {
-                        report.status.as_mut().unwrap().error = why.join(" ");
+                        let status = report.status.as_mut().unwrap();
+                        status.error = why.join(" ");
+                        if *word == "return" {
+                            status.message = NOT_STARTED.to_owned();
+                        }
                     }
                 }
                 self.commit(Some(verb))
@@ -350,6 +375,15 @@ impl Stage {
             ["networks"] => networks::list(&self.swarm.world),
             ["where", name] => networks::place(&self.swarm.world, name),
             ["show", name] => self.show(name),
+            ["explain"] => {
+                let told = explain(&self.swarm.world, "", self.swarm.now).unwrap();
+                let mut out = String::new();
+                for problem in told.problems {
+                    writeln!(out, "  {}: {}", problem.about, problem.what).unwrap();
+                    out.extend(problem.notes.iter().map(|n| format!("    {n}\n")));
+                }
+                out
+            }
             ["explain", name] => {
                 let service = self.swarm.service(name);
                 let told = explain(&self.swarm.world, service.id(), self.swarm.now).unwrap();
@@ -423,6 +457,7 @@ impl Stage {
             node_ids,
             state: state.into(),
             message,
+            ..NodeLost::default()
         })))
     }
 

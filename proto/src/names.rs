@@ -40,6 +40,12 @@ pub const ACCESS_LABEL: &str = "io.skep.access";
 /// Kind of generic resource that represents a node's GPUs.
 pub const GPU_KIND: &str = "gpu";
 
+/// Error of an engine that answers, but whose disk is full.
+pub const OUT_OF_DISK: &str = "out of disk space for images and containers";
+
+/// Status message of a task that its node gave back before it was started.
+pub const NOT_STARTED: &str = "not started: its engine cannot be used";
+
 /// Enum whose values have a text form.
 pub trait Words: Sized + Copy + 'static {
     /// All values with their words.

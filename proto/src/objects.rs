@@ -322,6 +322,19 @@ impl Node {
         self.status.as_ref().is_some_and(|s| s.awaited)
     }
 
+    /// Returns why the node's engine cannot start tasks; `None` if it can.
+    pub fn engine_error(&self) -> Option<&str> {
+        let engine = self.description.as_ref()?.engine.as_ref()?;
+        Some(engine.error.as_str()).filter(|error| !error.is_empty())
+    }
+
+    /// Whether the node's engine is stopped or hangs, so that its containers can be neither inspected
+    /// nor stopped.
+    pub fn is_engine_unavailable(&self) -> bool {
+        self.engine_error()
+            .is_some_and(|error| error != crate::names::OUT_OF_DISK)
+    }
+
     /// Returns the desired availability for new tasks.
     pub fn availability(&self) -> Availability {
         self.spec

@@ -14,6 +14,7 @@ use skep_proto::{Error, Result};
 
 use super::backoff::waits_for_all;
 use super::explain_counts::Counts;
+use super::explain_hosts::{engine_fault, is_unconfirmed};
 use super::orchestrate::takes_part;
 use super::schedule::name_of;
 use super::slot::records;
@@ -21,6 +22,7 @@ use super::{
     depart, explain_crashes, explain_moves, follow_image, hold, jobs, order, restart, slot, survey,
     update, volume_backups, volumes,
 };
+use crate::state::node::{LEADER_IN_DOUBT, newer_term};
 use crate::state::service::scaling::hold_ns;
 use crate::state::{Nanos, SlotKey, World};
 
@@ -64,7 +66,8 @@ pub(super) fn summed(world: &World, service: &Arc<Service>, live: &[Arc<Task>]) 
         node.is_some_and(|n| n.state() == NodeState::Down)
     };
     let runs = |t: &&Arc<Task>| t.state() == TaskState::Running && !is_down(&t.node_id);
-    let running = count(live.iter().filter(runs));
+    let unconfirmed = count(live.iter().filter(|t| is_unconfirmed(world, t)));
+    let running = count(live.iter().filter(runs)).saturating_sub(unconfirmed);
     let desired = if service.is_stopped() {
         0
     } else if let Some(spec) = service
@@ -85,6 +88,9 @@ pub(super) fn summed(world: &World, service: &Arc<Service>, live: &[Arc<Task>]) 
     };
     if service.is_stopped() {
         headline.push_str("; stopped");
+    }
+    if unconfirmed > 0 {
+        headline.push_str(&format!("; {unconfirmed} unconfirmed"));
     }
     let groups = [
         (held(live), "for what it depends on"),
@@ -186,7 +192,7 @@ fn of_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
         nodes: nodes(world, &tasks),
         tasks: vec![(**task).clone()],
         desired: 1,
-        running: u64::from(task.state() == TaskState::Running),
+        running: u64::from(task.state() == TaskState::Running && !is_unconfirmed(world, task)),
         notes: notes.into_iter().map(|n| n.text).collect(),
         headline,
         ..Explanation::default()
@@ -493,7 +499,8 @@ pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Ve
 /// Returns why a task does not run, as of the last attempt.
 pub(super) fn cause(world: &World, task: &Task) -> Option<Note> {
     if task.state() == TaskState::Running {
-        return None;
+        let text = "may still run, but its engine does not answer";
+        return is_unconfirmed(world, task).then(|| about(task, text.to_owned()));
     }
     if let Some(message) = order::waits_for(task) {
         return Some(about(task, message.to_owned()));
@@ -515,8 +522,11 @@ pub(super) fn cause(world: &World, task: &Task) -> Option<Note> {
 fn node_notes(world: &World, live: &[Arc<Task>], now: Nanos) -> Vec<Note> {
     let nodes = nodes(world, live);
     let notes = nodes.iter().filter_map(|node| {
-        let said = node_note(node, now)?;
-        Some(note(format!("{} {said}", name_of(node))))
+        let name = name_of(node);
+        Some(note(match node.state() {
+            NodeState::Ready => format!("{name}: {}", engine_fault(node)?),
+            _ => format!("{name} {}", node_note(node, now)?),
+        }))
     });
     notes.collect()
 }
@@ -526,6 +536,14 @@ pub(super) fn node_note(node: &Node, now: Nanos) -> Option<String> {
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
     let ago = span(now.saturating_sub(since));
     match node.state() {
+        NodeState::Suspect if node.status.iter().any(|s| s.message == LEADER_IN_DOUBT) => Some(
+            "is silent, but not marked down yet: most nodes fell silent at once or the leader \
+                 was stalled, so the fault may be the leader's"
+                .to_owned(),
+        ),
+        NodeState::Unknown if newer_term(node).is_some() => {
+            Some("refuses the managers' state as outdated: its tasks are left alone".to_owned())
+        }
         NodeState::Suspect => Some(format!(
             "lost its connection {ago} ago: its tasks are left alone until it is back or down"
         )),

@@ -14,7 +14,7 @@ use super::orchestrate::takes_part;
 use super::rebalance::config;
 use super::schedule::filter::Wants;
 use super::slot::{counts, ended_by_itself, is_outdated};
-use super::{Planner, disconnect, hold, update};
+use super::{Planner, disconnect, hold, home, update, volumes};
 use crate::state::service::has_homes;
 use crate::state::{ById, Id, Nanos, SlotKey};
 
@@ -51,7 +51,7 @@ enum Turn {
     Current,
     /// The slot waits for its turn in the update.
     Outdated,
-    /// The slot waits for its turn in the update, and for its node to reconnect.
+    /// The slot waits for its turn in the update, and for its node to reconnect or get its engine back.
     Unreachable,
     /// The slot's new task, created at this time, does not run yet.
     InFlight(Nanos),
@@ -297,10 +297,16 @@ fn turn(
     if tried || !live.iter().all(|t| outdated(t)) || !wanted {
         return Turn::Current;
     }
+    // The update would stop a task whose successor can start neither on that node nor elsewhere.
+    let is_bound = || {
+        key.slot == 0
+            || home::of(service, key.slot).is_some()
+            || volumes::has_data_on_node(&draft.world, task)
+    };
     let heard_of = |id: &str| {
         id.is_empty()
             || draft.world.node(id).is_none_or(|n| match n.state() {
-                NodeState::Ready => true,
+                NodeState::Ready => n.engine_error().is_none() || !is_bound(),
                 NodeState::Down => !disconnect::holds(service, n, draft.now),
                 NodeState::Unknown | NodeState::Suspect => false,
             })

@@ -31,6 +31,7 @@ mod explain;
 mod explain_backups;
 mod explain_counts;
 mod explain_crashes;
+mod explain_hosts;
 mod explain_moves;
 mod fleet;
 pub mod follow_image;
@@ -75,6 +76,7 @@ mod testing;
 mod tests;
 
 pub use explain::explain;
+pub use explain_hosts::outdated_state;
 pub use foresee::{Forecast, foresee};
 pub use hold::{at_home, unfit_for};
 pub use order::waits_for;

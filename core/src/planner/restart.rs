@@ -3,6 +3,7 @@
 //! is over and the old one has stopped. If the last task could not even be started, the new one
 //! is not prepared before the delay is over, because preparation is then what a retry costs.
 
+use skep_proto::names::NOT_STARTED;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Availability, Node, NodeState, RestartCondition, RestartHistory, RestartPolicy, Service, Task,
@@ -85,7 +86,9 @@ pub(super) fn lost(
 /// Whether `policy` allows another task to follow `task`.
 pub(super) fn may_follow(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
     let by_itself = ended_by_itself(task);
+    let never_started = task.status.iter().any(|s| s.message == NOT_STARTED);
     match policy.condition() {
+        RestartCondition::None if never_started && !by_itself => true,
         // With this condition a global service's task is created again if it was
         // stopped because its node left the service, but not if it ended by itself.
         RestartCondition::None => task.slot == 0 && !by_itself,

@@ -13,6 +13,7 @@ use super::absent;
 use super::explain::{Note, cause, count, folded, node_note, span, summed, update_notes};
 use super::explain_backups;
 use super::explain_crashes;
+use super::explain_hosts;
 use super::schedule::name_of;
 use super::{volume_backups, volumes};
 use crate::state::{Nanos, World};
@@ -34,6 +35,7 @@ pub(super) fn of_swarm(world: &World, now: Nanos) -> Explanation {
         // Notes take a look at the whole swarm, so only problems that are listed get some.
         if before < PROBLEMS_MAX {
             problem.notes = absent::notes(world, node, now);
+            problem.notes.extend(explain_hosts::notes(node));
         }
         problem
     });
@@ -46,7 +48,9 @@ pub(super) fn of_swarm(world: &World, now: Nanos) -> Explanation {
     );
     Explanation {
         problems: bounded(
-            backups
+            explain_hosts::outdated_state(world)
+                .into_iter()
+                .chain(backups)
                 .chain(nodes)
                 .chain(volumes)
                 .chain(services)
@@ -96,12 +100,15 @@ pub(super) fn node(world: &World, node: &Arc<Node>, now: Nanos) -> Explanation {
         .map(|task| (**task).clone())
         .collect();
     let name = name_of(node);
-    let well = tasks.iter().filter(|task| task.state() == task.goal());
+    let well = tasks
+        .iter()
+        .filter(|task| task.state() == task.goal() && !explain_hosts::is_unconfirmed(world, task));
     let (running, desired) = (count(well), count(tasks.iter()));
     let mut notes = Vec::new();
     if let Some(problem) = of_node(node, now) {
         notes.push(problem.what);
         notes.extend(absent::notes(world, node, now));
+        notes.extend(explain_hosts::notes(node));
     }
     notes.extend(volumes::notes_of_node(world, node, now));
     let availability = node
@@ -148,15 +155,12 @@ fn bounded(mut problems: Vec<Problem>) -> Vec<Problem> {
 /// Returns a node's problem, without notes; `None` if it has none.
 fn of_node(node: &Node, now: Nanos) -> Option<Problem> {
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
-    let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
-    let engine = engine.map_or("", |engine| engine.error.as_str());
     let what = match node.state() {
         NodeState::Down => {
             let ago = span(now.saturating_sub(since));
             format!("is down, for {ago}: it does not answer the managers")
         }
-        NodeState::Ready if engine.is_empty() => return None,
-        NodeState::Ready => format!("its engine cannot be used: {engine}"),
+        NodeState::Ready => explain_hosts::faults(node)?,
         NodeState::Suspect | NodeState::Unknown => node_note(node, now)?,
     };
     Some(Problem {

@@ -10,6 +10,18 @@ use super::check;
 /// Status message of a node that said goodbye before it went down.
 pub const LEFT: &str = "it left";
 
+/// Status message of a node that is not marked down yet, because the fault may be the leader's.
+pub const LEADER_IN_DOUBT: &str = "silent, but the fault may be the leader's";
+
+/// Start of the status message of a node that knows a newer term than the leader's. The term follows.
+pub const NEWER_TERM: &str = "it refuses the managers, because it has seen term ";
+
+/// Returns the term that a node has reported, if it refuses the leader's as outdated.
+pub fn newer_term(node: &Node) -> Option<u64> {
+    let message = &node.status.as_ref()?.message;
+    message.strip_prefix(NEWER_TERM)?.parse().ok()
+}
+
 /// Validates a node's spec.
 pub fn validate(spec: &NodeSpec) -> Result<()> {
     if !spec.name.is_empty() {

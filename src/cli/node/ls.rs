@@ -2,7 +2,7 @@
 
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{FilterTerm, Node};
+use skep_proto::v1::{FilterTerm, Node, NodeState};
 
 use crate::cli::rows::capitalized;
 use crate::cli::{CommandResult, Session, parse};
@@ -35,6 +35,7 @@ const COLUMNS: &[Column] = &[
     Column::extra("EngineVersion", "ENGINE VERSION"),
     Column::extra("Address", "ADDRESS"),
     Column::extra("SkepVersion", "SKEP VERSION"),
+    Column::extra("Problem", "PROBLEM"),
 ];
 
 const TABLE: &str = "table {{.ID}}{{if eq .Self \"true\"}} *{{else}}  {{end}}\t{{.Hostname}}\t\
@@ -81,11 +82,25 @@ fn render(nodes: &[Node], own: &str, format: Option<&str>) -> skep_proto::Result
                 .as_ref()
                 .map(|d| d.skep_version.clone())
                 .unwrap_or_default(),
+            problem(node).to_owned(),
         ]);
     }
     match format.map(str::trim) {
+        None | Some("" | "table") if nodes.iter().any(|node| !problem(node).is_empty()) => {
+            listing.render(Some(&format!("{TABLE}\t{{{{.Problem}}}}")))
+        }
         None | Some("" | "table") => listing.render(Some(TABLE)),
         format => listing.render(format),
+    }
+}
+
+/// Returns the problem of a node whose status is `Ready`; empty if it has none.
+fn problem(node: &Node) -> &str {
+    match node.engine_error() {
+        _ if node.state() != NodeState::Ready => "",
+        Some(_) if node.is_engine_unavailable() => "engine unavailable",
+        Some(_) => "out of disk space",
+        None => node.status.as_ref().map_or("", |status| &status.message),
     }
 }
 
@@ -101,6 +116,17 @@ fn manager_status(node: &Node) -> String {
 mod tests {
     use super::*;
     use crate::cli::rows::tests::node;
+
+    #[test]
+    fn a_problem_adds_a_column() {
+        let mut nodes = [node("n1", "alpha", None)];
+        let description = nodes[0].description.as_mut().unwrap();
+        description.engine.as_mut().unwrap().error = skep_proto::names::OUT_OF_DISK.to_owned();
+        let table = render(&nodes, "", None).unwrap();
+        let lines: Vec<&str> = table.lines().collect();
+        assert!(lines[0].ends_with("PROBLEM"), "{table}");
+        assert!(lines[1].ends_with("out of disk space"), "{table}");
+    }
 
     #[test]
     fn the_columns_are_dockers_and_self_has_a_star() {

@@ -190,6 +190,7 @@ impl Floor {
         let takes = |node: &&Arc<Node>| {
             node.state() == NodeState::Ready
                 && node.availability() == Availability::Active
+                && node.engine_error().is_none()
                 && wants.suits(node).is_ok()
         };
         let nodes: Vec<Arc<Node>> = world.nodes().filter(takes).cloned().collect();

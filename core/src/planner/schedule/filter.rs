@@ -57,6 +57,9 @@ pub(in crate::planner) struct Wants {
 pub(in crate::planner) enum Refused {
     State(NodeState),
     Availability(Availability),
+    /// The node's engine is stopped or hangs.
+    EngineUnavailable,
+    OutOfDisk,
     Constraint(usize),
     Platform,
     /// Missing CPU and memory, at least one of them above 0.
@@ -91,7 +94,7 @@ pub(in crate::planner) enum Refused {
 impl Refused {
     pub fn filter(&self) -> Filter {
         match self {
-            Self::State(_) => Filter::State,
+            Self::State(_) | Self::EngineUnavailable | Self::OutOfDisk => Filter::State,
             Self::Availability(_) => Filter::Availability,
             Self::Constraint(_) => Filter::Constraint,
             Self::Platform => Filter::Platform,
@@ -187,7 +190,11 @@ impl Wants {
         if node.availability() != Availability::Active && !self.any_availability {
             return Err(Refused::Availability(node.availability()));
         }
-        Ok(())
+        match node.engine_error() {
+            None => Ok(()),
+            Some(_) if node.is_engine_unavailable() => Err(Refused::EngineUnavailable),
+            Some(_) => Err(Refused::OutOfDisk),
+        }
     }
 
     /// Whether `node`, which meets the constraints, has what one more task needs: permissions, free
@@ -342,6 +349,8 @@ impl Wants {
             Refused::Availability(Availability::Drain) => "drained".to_owned(),
             Refused::Availability(Availability::Pause) => "paused".to_owned(),
             Refused::Availability(other) => other.word().to_owned(),
+            Refused::EngineUnavailable => "with an engine that does not answer".to_owned(),
+            Refused::OutOfDisk => "out of disk space".to_owned(),
             Refused::Constraint(i) => match self.constraints.get(*i) {
                 Some(Ok(constraint)) => format!("constraint {constraint} not met"),
                 Some(Err(text)) => format!("constraint {text} cannot be read"),

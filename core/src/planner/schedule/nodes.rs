@@ -157,7 +157,9 @@ impl Nodes {
 
     fn file(&mut self, usage: &Usage, number: usize) {
         let usable = self.get(number).is_some_and(|node| {
-            node.state() == NodeState::Ready && node.availability() == Availability::Active
+            node.state() == NodeState::Ready
+                && node.availability() == Availability::Active
+                && node.engine_error().is_none()
         });
         let after = usable.then(|| usage.at(number).live);
         let Some(filed) = self.filed.get_mut(number) else {

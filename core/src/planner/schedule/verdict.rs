@@ -13,6 +13,7 @@ use super::filter::{Refused, Wants, bytes, cpus};
 use super::generic::Short;
 use super::name_of;
 use crate::planner::explain::count;
+use crate::planner::explain_hosts::{free_disk, restart_engine};
 use crate::planner::home::pinned_to;
 use crate::planner::survey::counted;
 use crate::state::volume::holder;
@@ -73,7 +74,9 @@ impl Tally {
         let mut volumes = world.volumes_of_task(task);
         let remedy = match volumes.find(|volume| holder(volume) == Some(home.id())) {
             // The notes on the volume name the ways on.
-            Some(_) if home.state() != NodeState::Ready => String::new(),
+            Some(_) if home.state() != NodeState::Ready || home.is_engine_unavailable() => {
+                String::new()
+            }
             Some(volume) => format!("skep volume move {} NODE", volume.name),
             None if pinned_to(world, task).is_none() => String::new(),
             None => format!(
@@ -286,6 +289,8 @@ fn remedy(wants: &Wants, refused: &Refused, node: &str, many: bool) -> String {
             format!("skep node update --availability active {node}")
         }
         Refused::Availability(_) => format!("skep node inspect {node}"),
+        Refused::EngineUnavailable => restart_engine(node),
+        Refused::OutOfDisk => free_disk(node),
         Refused::Constraint(i) => match wants.constraints.get(*i) {
             Some(Ok(constraint)) => match constraint.label_to_add() {
                 Some(label) => format!("skep node update --label-add {label} NODE"),

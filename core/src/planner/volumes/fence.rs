@@ -65,8 +65,10 @@ fn predecessor<'a>(world: &'a World, service: &Service, task: &Task) -> Option<(
         } else if old.is_terminal() {
             return None;
         } else {
-            let status = world.node(&old.node_id)?.status.as_ref()?;
-            if status.state() != NodeState::Down {
+            let node = world.node(&old.node_id)?;
+            let status = node.status.as_ref()?;
+            // A node without an engine may be unable to stop the task.
+            if status.state() != NodeState::Down || node.is_engine_unavailable() {
                 return Some((Nanos::MAX, old));
             }
             status.since_ns

@@ -212,6 +212,11 @@ impl<'a> Demand<'a> {
         if node.state() != NodeState::Ready {
             return Some(Obstacle::Busy("it is not connected".to_owned()));
         }
+        if let Some(error) = node.engine_error() {
+            return Some(Obstacle::Busy(format!(
+                "its engine cannot be used: {error}"
+            )));
+        }
         if let Some(why) = refusal(&|wants| wants.has_room(node, self.usage.of(node.id()))) {
             return Some(Obstacle::Busy(why));
         }

@@ -494,6 +494,24 @@ fn the_replacement_on_a_shared_volume_waits_for_the_fence() {
 }
 
 #[test]
+fn the_fence_of_a_node_without_an_engine_is_not_relied_on() {
+    let mut lab = lab();
+    lab.service("db", 1, nfs);
+    lab.obey();
+    let old = lab.task("db", 1);
+    let mut node = lab.node(&old.node_id);
+    let description = node.description.as_mut().unwrap();
+    description.engine.get_or_insert_default().error = "no answer".into();
+    lab.put(node);
+    lab.node_state(&old.node_id, NodeState::Down);
+    lab.obey();
+    lab.pass(3_600 * SECOND);
+    lab.obey();
+    assert_eq!(lab.runs_on("db"), [""; 0]);
+    assert!(lab.explained("db").contains("has stopped writing"));
+}
+
+#[test]
 fn other_driver_options_are_refused() {
     let mut lab = lab();
     lab.has("n1", "copy1");
