@@ -106,7 +106,7 @@ pub struct WorkerStatus {
     pub tasks: usize,
     /// Number of running tasks.
     pub tasks_running: usize,
-    /// Error message while the engine is unavailable; empty otherwise.
+    /// Error message while the engine is unavailable or out of disk space; empty otherwise.
     pub engine_error: String,
     /// Number of running tasks that the swarm does not know, because it was restored from an older
     /// backup.

@@ -4,14 +4,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_proto::names::OUT_OF_DISK;
 use skep_proto::v1::{Encryption, EngineDescription, GenericResource, NodeDescription, Platform};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::runtime::Runtime;
-use crate::{gpus, hostname, network};
+use crate::{disk, gpus, hostname, network};
 
 /// Retry interval while the engine does not answer.
 const RETRY: Duration = Duration::from_secs(1);
+/// Longest interval between two measurements of a full disk.
+const FULL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns the kernel's name for the architecture, such as `x86_64`.
 pub fn architecture() -> String {
@@ -55,21 +59,47 @@ pub async fn encryption(
 }
 
 /// Keeps `description` up to date until nobody reads it. A change of `engine_error` triggers a
-/// refresh. `name` is the configured host name, if any; `declared` are the generic resources that
-/// the operator declares. While the engine is unavailable, its last description stays, with the
-/// error.
+/// refresh, as does one of `no_space`, the time at which a task last failed to start for lack of disk
+/// space. `name` is the configured host name, if any; `declared` are the generic resources that the
+/// operator declares. While the engine is unavailable, its last description stays, with the error.
 pub async fn run<R: Runtime>(
     runtime: Arc<R>,
     description: watch::Sender<NodeDescription>,
     mut engine_error: watch::Receiver<String>,
+    mut no_space: watch::Receiver<Option<Instant>>,
     interval: Duration,
     name: String,
     declared: Vec<GenericResource>,
 ) {
     let places = gpus::Places::default();
+    let (mut is_available, mut is_full) = (true, false);
     loop {
-        let answer = runtime.describe().await;
-        let wait = if answer.is_ok() { interval } else { RETRY };
+        let failure = async {
+            let error = engine_error.wait_for(|error| !error.is_empty()).await;
+            error.map(|error| error.clone()).ok()
+        };
+        let mut answer = tokio::select! {
+            biased;
+            answer = runtime.describe() => answer.map_err(|error| error.to_string()),
+            // A hung engine is reported without waiting for another timeout.
+            Some(error) = failure, if is_available => Err(error),
+        };
+        let failure = engine_error.borrow_and_update().clone();
+        is_available = answer.is_ok() && failure.is_empty();
+        if let Ok(facts) = &mut answer {
+            let failed_at = *no_space.borrow_and_update();
+            is_full = disk::is_full(is_full, runtime.free_bytes().await, failed_at);
+            if !failure.is_empty() {
+                facts.engine.error = failure;
+            } else if is_full {
+                OUT_OF_DISK.clone_into(&mut facts.engine.error);
+            }
+        }
+        let wait = match (&answer, is_full) {
+            (Err(_), _) => RETRY,
+            (Ok(_), true) => interval.min(FULL_INTERVAL),
+            (Ok(_), false) => interval,
+        };
         description.send_if_modified(|held| {
             let mut new = held.clone();
             new.hostname = hostname::called(&name);
@@ -82,7 +112,7 @@ pub async fn run<R: Runtime>(
                     new.resources = Some(facts.resources);
                 }
                 Err(error) => {
-                    new.engine.get_or_insert_default().error = error.to_string();
+                    new.engine.get_or_insert_default().error = error;
                 }
             }
             let changed = *held != new;
@@ -92,6 +122,7 @@ pub async fn run<R: Runtime>(
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             changed = engine_error.changed() => if changed.is_err() { return },
+            Ok(()) = no_space.changed() => {}
             () = description.closed() => return,
         }
     }

@@ -28,6 +28,7 @@ pub mod runtime;
 mod clock;
 mod config;
 mod describe;
+mod disk;
 mod files;
 #[doc(hidden)]
 pub mod fuzzing;

@@ -221,6 +221,7 @@ impl Worker {
 
         let leaving = CancellationToken::new();
         let mut others = JoinSet::new();
+        let no_space = tasks.no_space();
         others.spawn(tasks.run());
         others.spawn(store.clone().run());
         others.spawn(journal.run(networks.tables()));
@@ -240,6 +241,7 @@ impl Worker {
             runtime.clone(),
             describe_sender,
             engine_error.clone(),
+            no_space,
             config.describe_interval,
             config.hostname.clone(),
             config.generic.clone(),
@@ -315,6 +317,12 @@ impl Worker {
     pub fn status(&self) -> WorkerStatus {
         let session = self.session.borrow().clone();
         let (tasks, tasks_running) = self.board.count();
+        let mut engine_error = self.engine_error.borrow().clone();
+        if engine_error.is_empty()
+            && let Some(engine) = &self.description.borrow().engine
+        {
+            engine_error.clone_from(&engine.error);
+        }
         WorkerStatus {
             connected_to: session.connected_to,
             term: session.term,
@@ -322,7 +330,7 @@ impl Worker {
             tasks_kept: session.kept.len(),
             tasks,
             tasks_running,
-            engine_error: self.engine_error.borrow().clone(),
+            engine_error,
         }
     }
 

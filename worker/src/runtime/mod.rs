@@ -302,6 +302,20 @@ pub trait Runtime: Send + Sync + 'static {
         std::future::ready(Err(RuntimeError::Refused(error)))
     }
 
+    /// Returns whether the process `pid` of the container `id` still runs, without asking the engine;
+    /// `None` if that cannot be told.
+    fn is_alive(&self, _id: &str, _pid: i64) -> Option<bool> {
+        None
+    }
+
+    /// Kills the process `pid` of the container `id` without the engine, if that is possible.
+    fn kill(&self, _id: &str, _pid: i64) {}
+
+    /// Returns the free bytes of the disk with the engine's images and containers; `None` if unknown.
+    fn free_bytes(&self) -> impl Future<Output = Option<u64>> + Send {
+        std::future::ready(None)
+    }
+
     /// Returns the source of measurements of the containers' resource use.
     fn meter(&self) -> Meter {
         Meter::Kernel

@@ -328,6 +328,19 @@ impl Runtime for Simulated {
         )))
     }
 
+    fn is_alive(&self, id: &str, _pid: i64) -> Option<bool> {
+        let runs = |view: &View| view.id == id && view.phase == Phase::Running;
+        Some(self.lock().containers.values().any(runs))
+    }
+
+    fn kill(&self, id: &str, _pid: i64) {
+        let mut engine = self.lock();
+        for view in engine.containers.values_mut().filter(|view| view.id == id) {
+            view.phase = Phase::Exited;
+            view.exit_code = 137;
+        }
+    }
+
     fn meter(&self) -> Meter {
         let behaviour = &self.lock().behaviour;
         let whole = |number: i64| u64::try_from(number).unwrap_or(0);

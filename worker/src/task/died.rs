@@ -40,7 +40,7 @@ impl Machine {
 
     /// Returns whether the task has volumes. Some volume drivers attach a volume to one host at
     /// a time, so it is free only once the engine has unmounted it.
-    fn has_volumes(&self) -> bool {
+    pub(super) fn has_volumes(&self) -> bool {
         let spec = self.assignment.as_ref().and_then(|a| a.spec.as_ref());
         let container = spec.and_then(|s| s.container.as_ref());
         container.is_none_or(|c| c.mounts.iter().any(|m| m.r#type() == MountType::Volume))

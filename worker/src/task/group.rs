@@ -6,6 +6,7 @@
 
 use skep_proto::companions;
 use skep_proto::defaults::{RESTART_DELAY_NS_DEFAULT, RESTART_MAX_DELAY_NS_DEFAULT};
+use skep_proto::names::NOT_STARTED;
 use skep_proto::v1::{
     Assignment, Companion, CompanionKind, CompanionStatus, NetworkAttachment, RestartCondition,
     TaskSpec, TaskState, TaskStatus,
@@ -162,7 +163,11 @@ pub fn conduct(
                 true => String::new(),
                 false => format!("{title}: {}", plain(&status.error)),
             };
-            main.give_up(status.state(), &format!("{title} ended"), error, now_ns);
+            let message = match status.message.as_str() {
+                NOT_STARTED => NOT_STARTED.to_owned(),
+                _ => format!("{title} ended"),
+            };
+            main.give_up(status.state(), &message, error, now_ns);
             return None;
         }
     }

@@ -11,6 +11,7 @@ use crate::runtime::{Created, Health, Phase, RuntimeError, View, container_name}
 
 use drain::Leaving;
 use fence::Fenced;
+use outage::Certainty;
 
 /// Stop grace period of a container whose spec sets none.
 const GRACE_NS_DEFAULT: i64 = 10_000_000_000;
@@ -47,6 +48,8 @@ pub enum Outcome {
     Done,
     /// The operation failed.
     Failed(RuntimeError),
+    /// The container cannot be prepared or started, because the engine's disk is full.
+    NoSpace(String),
     /// The operation was aborted, for example because another state is desired.
     Interrupted,
 }
@@ -106,6 +109,7 @@ pub struct Machine {
     starts_again: bool,
     /// Whether the container was running and healthy before it ended.
     has_run: bool,
+    certainty: Certainty,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -145,6 +149,7 @@ impl Machine {
             is_held: false,
             starts_again: false,
             has_run: false,
+            certainty: Certainty::new(maybe_running),
         }
     }
 
@@ -209,9 +214,11 @@ impl Machine {
         self.busy.is_none() && self.is_terminal()
     }
 
-    /// Returns whether to abort the current pull, because the task is to stop.
+    /// Returns whether to abort the current operation: a pull for a task that is to stop, or any
+    /// for one that was given up without its engine.
     pub fn wants_interrupt(&self) -> bool {
-        self.busy == Some(Operation::Pull) && self.is_unwanted()
+        (self.busy == Some(Operation::Pull) && self.is_unwanted())
+            || self.certainty == Certainty::Abandoned
     }
 
     /// Applies an assignment from the leader. An older generation is ignored, and the desired
@@ -233,6 +240,13 @@ impl Machine {
         self.desired = self.desired.max(assignment.desired());
         self.assignment = Some(assignment);
         self.not_before_ns = 0;
+    }
+
+    /// Accepts the next assignment whatever its generation, because the leader's state may have gone back.
+    pub fn reset_generation(&mut self) {
+        if let Some(held) = &mut self.assignment {
+            held.generation = 0;
+        }
     }
 
     /// Stops and removes the container, then forgets the task, because the leader has removed it.
@@ -275,17 +289,10 @@ impl Machine {
         }
     }
 
-    /// Reports that the engine is unreachable, which delays the operation under way.
-    pub fn engine_away(&mut self, why: &str, now_ns: i64) {
-        if self.busy.is_some() && self.status.state() < TaskState::Running {
-            self.say(&format!("waiting: {why}"), now_ns);
-        }
-    }
-
     /// Returns the next step. A returned operation counts as running until
     /// [`Machine::finished`].
     pub fn next(&mut self, now_ns: i64) -> Next {
-        if self.busy.is_some() {
+        if self.busy.is_some() || self.certainty == Certainty::Abandoned {
             return Next::Idle;
         }
         // A longer wait than the longest backoff means that the clock was set back.
@@ -312,6 +319,7 @@ impl Machine {
         };
         match outcome {
             Outcome::Failed(error) => self.failed(operation, error, now_ns),
+            Outcome::NoSpace(why) => self.give_back(why, now_ns),
             Outcome::Interrupted => self.container = Container::Unknown,
             Outcome::Seen(seen) => self.seen(seen, now_ns),
             Outcome::Created(Created { id, notes }) => {
@@ -339,6 +347,7 @@ impl Machine {
     }
 
     fn seen(&mut self, seen: Option<View>, now_ns: i64) {
+        self.certainty.inspected();
         match seen {
             Some(view) if view.task_id == self.task_id => {
                 self.retries = 0;
@@ -577,6 +586,8 @@ mod drain;
 mod fence;
 #[path = "member.rs"]
 mod member;
+#[path = "outage.rs"]
+mod outage;
 #[path = "report.rs"]
 mod report;
 

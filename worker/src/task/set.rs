@@ -10,6 +10,7 @@ use skep_proto::companions;
 use skep_proto::v1::Assignments;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::fence::Fence;
@@ -20,6 +21,7 @@ use super::lease::Lease;
 use super::machine::{Machine, Next, Operation, Outcome};
 use super::perform::perform;
 use crate::clock::now_ns;
+use crate::disk;
 use crate::files::Files;
 use crate::runtime::{Event, Listed, Result as RuntimeResult, Runtime};
 use crate::store::{Store, Stored};
@@ -105,6 +107,9 @@ pub struct Tasks<R> {
     operations: JoinSet<Finished>,
     lists: JoinSet<RuntimeResult<Vec<Listed>>>,
     engine_error: Arc<watch::Sender<String>>,
+    /// End of the grace period of an engine that fails; `None` while it works.
+    give_up_at: Option<Instant>,
+    no_space: watch::Sender<Option<Instant>>,
     reconcile_interval: Duration,
     /// Whether a leader has sent all assignments, so that containers without one are orphaned.
     complete: bool,
@@ -140,6 +145,8 @@ impl<R: Runtime> Tasks<R> {
             operations: JoinSet::new(),
             lists: JoinSet::new(),
             engine_error: Arc::new(engine_error),
+            give_up_at: None,
+            no_space: watch::Sender::default(),
             reconcile_interval,
             complete: false,
             leaving: None,
@@ -171,6 +178,8 @@ impl<R: Runtime> Tasks<R> {
         reconcile.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut lease = tokio::time::interval(fence::CHECK_INTERVAL);
         lease.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut outage = tokio::time::interval(outage::CHECK_INTERVAL);
+        outage.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let ids: Vec<String> = self.entries.keys().cloned().collect();
         let mut wake = self.step_all(&ids);
         loop {
@@ -198,6 +207,7 @@ impl<R: Runtime> Tasks<R> {
                     Vec::new()
                 }
                 _ = lease.tick(), if self.fence.is_needed() => self.check_lease(),
+                _ = outage.tick(), if self.give_up_at.is_some() => self.check_outage(),
                 () = alarm => {
                     // Steps all state machines, as it is unknown which are due; the others ask for
                     // the same time again.
@@ -246,15 +256,12 @@ impl<R: Runtime> Tasks<R> {
                 for entry in self.entries.values_mut() {
                     entry.machine.engine_away(&error, now_ns());
                 }
-                self.engine_error.send_replace(error);
+                self.engine_failed(error, outage::GRACE);
                 self.entries.keys().cloned().collect()
             }
             Input::Engine(None) => {
-                self.engine_error.send_replace(String::new());
+                self.engine_back();
                 self.look();
-                for entry in self.entries.values_mut() {
-                    entry.machine.touched();
-                }
                 self.entries.keys().cloned().collect()
             }
             Input::Unlisted(task_ids) => {
@@ -298,6 +305,9 @@ impl<R: Runtime> Tasks<R> {
             let named: BTreeSet<&str> = change.put.iter().map(|a| a.task_id.as_str()).collect();
             let unnamed = |id: &&String| !named.contains(id.as_str()) && !kept.contains(id);
             touched.extend(self.tasks().filter(unnamed).cloned());
+            for entry in self.entries.values_mut() {
+                entry.machine.reset_generation();
+            }
         }
         for task_id in &touched {
             if let Some(entry) = self.entries.get_mut(task_id) {
@@ -337,15 +347,13 @@ impl<R: Runtime> Tasks<R> {
         let listed = match listed {
             Ok(listed) => listed,
             Err(error) => {
-                self.engine_error.send_replace(error.to_string());
+                self.engine_failed(error.to_string(), outage::BUSY_GRACE);
                 return Vec::new();
             }
         };
-        self.engine_error.send_if_modified(|error| {
-            let was = !error.is_empty();
-            error.clear();
-            was
-        });
+        if self.give_up_at.is_some() {
+            self.engine_back();
+        }
         let mut phases = BTreeMap::new();
         for container in listed {
             if !self.entries.contains_key(&container.task_id) {
@@ -381,6 +389,9 @@ impl<R: Runtime> Tasks<R> {
                 return self.entries.keys().cloned().collect();
             }
         };
+        if matches!(outcome, Outcome::NoSpace(_)) {
+            self.no_space.send_replace(Some(Instant::now()));
+        }
         if let Some(entry) = self.entries.get_mut(&task_id) {
             entry.running = None;
             entry.machine.finished(outcome, now_ns());
@@ -502,6 +513,15 @@ impl<R: Runtime> Tasks<R> {
                 inputs,
             )
             .await;
+            if matches!(
+                operation,
+                Operation::Pull | Operation::Create | Operation::Start
+            ) && let Outcome::Failed(error) = &outcome
+                && disk::is_no_space(error)
+                && disk::is_scarce(runtime.free_bytes().await)
+            {
+                outcome = Outcome::NoSpace(error.to_string());
+            }
             if operation == Operation::Start && outcome == Outcome::Done && is_main {
                 let listens = runtime.listens(&reference, &assignment);
                 let _ = unwanted.run_until_cancelled(listens).await;
@@ -534,3 +554,5 @@ fn earliest(a: Option<i64>, b: Option<i64>) -> Option<i64> {
 mod fence;
 #[path = "set_groups.rs"]
 mod groups;
+#[path = "set_outage.rs"]
+mod outage;

@@ -86,6 +86,12 @@ impl<R: Runtime> Tasks<R> {
         lapsed
     }
 
+    /// Whether the container depends on the lease, and that has lapsed.
+    pub(super) fn has_lapsed(&self, id: &str) -> bool {
+        self.fence_after_ns(id)
+            .is_some_and(|after_ns| self.fence.lease.has_lapsed(after_ns))
+    }
+
     fn fence_after_ns(&self, id: &str) -> Option<i64> {
         self.entries.get(id)?.machine.fence_after_ns()
     }

@@ -213,3 +213,19 @@ async fn containers_that_no_task_claims_are_removed_one_by_one() {
     host.until("nothing is left", |_| host.engine.containers().is_empty())
         .await;
 }
+
+#[tokio::test]
+async fn a_task_whose_containers_ended_with_the_engine_ends_without_it() {
+    let engine = Simulated::new(Behaviour::default());
+    let host = Host::new(tempfile::tempdir().unwrap(), engine);
+    host.put(TaskState::Running, 1).await;
+    host.until_up("t/prepare").await;
+    host.engine.exit("t/prepare", 0);
+    host.until("it runs", |status| status.state() == TaskState::Running)
+        .await;
+    host.engine.behave(|engine| engine.is_down = true);
+    host.engine.kill_all();
+    let host = host.restarted();
+    host.until("it ends", |status| status.state() == TaskState::Shutdown)
+        .await;
+}

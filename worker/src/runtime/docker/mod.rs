@@ -5,7 +5,9 @@ pub(crate) mod client;
 mod confine;
 mod engine;
 pub(crate) mod ephemeral;
+mod events;
 mod history;
+mod host;
 mod lines;
 mod listen;
 mod mounts;
@@ -27,7 +29,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bollard::models::EventMessage;
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions,
     ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
@@ -42,6 +43,8 @@ use tokio_stream::wrappers::BroadcastStream;
 
 pub(crate) use self::client::Client;
 use self::engine::Engine;
+use self::events::touched;
+use self::host::Host;
 use self::pin::Pins;
 use self::probe::Probes;
 use self::pull::Pulls;
@@ -95,6 +98,7 @@ pub struct DockerRuntime {
     /// Statuses of this node's tasks; `None`: unknown.
     board: Option<Arc<Board>>,
     pins: Pins,
+    host: Host,
 }
 
 impl DockerRuntime {
@@ -115,6 +119,7 @@ impl DockerRuntime {
             probes: Probes::default(),
             board: None,
             pins: Pins::default(),
+            host: Host::default(),
         }
     }
 
@@ -225,6 +230,7 @@ impl Runtime for DockerRuntime {
             .await?;
         let version = self.client.docker().await?.client_version();
         let api = (version.major_version, version.minor_version);
+        self.host.set_root(info.docker_root_dir);
         let plugins = info.plugins.unwrap_or_default();
         let mut all = vec![("Network", "overlay".to_owned())];
         for (kind, names) in [
@@ -303,6 +309,7 @@ impl Runtime for DockerRuntime {
                 let is_paused = state.and_then(|s| s.paused) == Some(true);
                 let mut seen = view::view(inspected);
                 if let Some(view) = &mut seen {
+                    self.host.observe(view);
                     self.probes.add_to(view, check.as_deref(), is_paused);
                 }
                 if let Some(view) = seen.as_mut().filter(|v| v.phase == Phase::Exited) {
@@ -538,58 +545,19 @@ impl Runtime for DockerRuntime {
         crate::volumes::reach(&self.client, self.peers.as_deref(), what).await
     }
 
+    fn is_alive(&self, id: &str, pid: i64) -> Option<bool> {
+        self.host.is_alive(id, pid)
+    }
+
+    fn kill(&self, id: &str, pid: i64) {
+        host::kill(id, pid);
+    }
+
+    async fn free_bytes(&self) -> Option<u64> {
+        self.host.free_bytes().await
+    }
+
     fn name(&self) -> String {
         self.client.name()
-    }
-}
-
-fn touched(event: EventMessage) -> Option<Event> {
-    let actor = event.actor?;
-    let mut attributes = actor.attributes?;
-    let task_id = view::task_of(&mut attributes)?;
-    let died = event.action.as_deref() == Some("die");
-    let exit_code = attributes.remove("exitCode").and_then(|c| c.parse().ok());
-    Some(match (exit_code.filter(|_| died), actor.id) {
-        (Some(exit_code), Some(container_id)) => Event::Died {
-            task_id,
-            container_id,
-            exit_code,
-        },
-        _ => Event::Touched(task_id),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use bollard::models::EventActor;
-
-    use super::*;
-
-    fn event(action: &str, exit_code: Option<&str>) -> Option<Event> {
-        let labels = [(LABEL_TASK, Some("t")), ("exitCode", exit_code)];
-        let attributes = labels
-            .into_iter()
-            .filter_map(|(key, value)| Some((key.to_owned(), value?.to_owned())));
-        touched(EventMessage {
-            action: Some(action.to_owned()),
-            actor: Some(EventActor {
-                id: Some("c".to_owned()),
-                attributes: Some(attributes.collect()),
-            }),
-            ..EventMessage::default()
-        })
-    }
-
-    #[test]
-    fn only_a_process_that_ended_says_with_what() {
-        let died = Event::Died {
-            task_id: "t".to_owned(),
-            container_id: "c".to_owned(),
-            exit_code: 143,
-        };
-        assert_eq!(event("die", Some("143")), Some(died));
-        for (action, code) in [("die", None), ("die", Some("?")), ("destroy", Some("0"))] {
-            assert_eq!(event(action, code), Some(Event::Touched("t".to_owned())));
-        }
     }
 }

@@ -1,0 +1,106 @@
+//! Asks the kernel about the engine's processes and disk, which works while the engine does not.
+
+use std::io::ErrorKind;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use nix::sys::signal::{self, Signal};
+use nix::sys::statvfs::statvfs;
+use nix::unistd::Pid;
+
+use crate::runtime::{Phase, View};
+
+/// Timeout for measuring the disk.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A disk with fewer free inodes than this counts as full.
+const INODES_MIN: u64 = 100;
+
+/// The engine's host, as far as this process sees it.
+#[derive(Debug, Default)]
+pub struct Host {
+    /// The engine's root directory.
+    root: Mutex<Option<String>>,
+    /// Whether the process of a running container was ever found, and ever missed. Only misses mean
+    /// that the engine is in another pid namespace.
+    found: AtomicBool,
+    missed: AtomicBool,
+}
+
+/// Returns whether the process `pid` exists and belongs to the container `id`; `None` if unknown.
+fn is_in_container(id: &str, pid: i64) -> Option<bool> {
+    if id.is_empty() || pid <= 0 {
+        return None;
+    }
+    match std::fs::read_to_string(format!("/proc/{pid}/cgroup")) {
+        Ok(cgroups) => Some(cgroups.contains(id)),
+        Err(error) => (error.kind() == ErrorKind::NotFound).then_some(false),
+    }
+}
+
+/// Kills the process `pid` if it belongs to the container `id`.
+pub fn kill(id: &str, pid: i64) {
+    if is_in_container(id, pid) == Some(true)
+        && let Ok(pid) = i32::try_from(pid)
+        && let Err(error) = signal::kill(Pid::from_raw(pid), Signal::SIGKILL)
+    {
+        tracing::warn!(%error, container = id, "cannot kill a container without its engine");
+    }
+}
+
+impl Host {
+    pub fn set_root(&self, root: Option<String>) {
+        *self.root.lock().unwrap_or_else(PoisonError::into_inner) = root;
+    }
+
+    /// Learns from an inspected container whether the engine's processes are visible.
+    pub fn observe(&self, view: &View) {
+        if view.phase == Phase::Running && !self.found.load(Ordering::Relaxed) {
+            match is_in_container(&view.id, view.pid) {
+                Some(true) => self.found.store(true, Ordering::Relaxed),
+                _ => self.missed.store(true, Ordering::Relaxed),
+            }
+        }
+    }
+
+    pub fn is_alive(&self, id: &str, pid: i64) -> Option<bool> {
+        let is_blind = self.missed.load(Ordering::Relaxed) && !self.found.load(Ordering::Relaxed);
+        is_in_container(id, pid).filter(|_| !is_blind)
+    }
+
+    /// Returns the bytes that the engine can still write, including those reserved for root.
+    pub async fn free_bytes(&self) -> Option<u64> {
+        let root = self
+            .root
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()?;
+        let measure = tokio::task::spawn_blocking(move || statvfs(root.as_str()));
+        let measured = tokio::time::timeout(MEASURE_TIMEOUT, measure).await;
+        let disk = measured.ok()?.ok()?.ok().filter(|disk| disk.blocks() > 0)?;
+        if disk.files() > 0 && disk.files_free() < INODES_MIN {
+            return Some(0);
+        }
+        Some(disk.blocks_free().saturating_mul(disk.fragment_size()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_process_has_ended_unless_running_ones_are_missing_too() {
+        let (host, own) = (Host::default(), i64::from(std::process::id()));
+        assert_eq!(host.is_alive("no-container", own), Some(false));
+        assert_eq!(host.is_alive("no-container", i64::MAX), Some(false));
+        assert_eq!(host.is_alive("no-container", 0), None);
+        host.observe(&View {
+            id: "no-container".into(),
+            phase: Phase::Running,
+            pid: own,
+            ..View::default()
+        });
+        assert_eq!(host.is_alive("no-container", i64::MAX), None);
+    }
+}

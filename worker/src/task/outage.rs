@@ -1,0 +1,165 @@
+//! A task whose engine is stopped, hangs or is out of disk space. It is reported as ended, and so
+//! replaced, unless it may still run.
+
+use skep_proto::names::NOT_STARTED;
+use skep_proto::v1::TaskState;
+
+use super::{Container, Machine, WITH_ENGINE};
+
+/// How far the status is known to match the container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Certainty {
+    /// An earlier agent may have started the container, and it has not been inspected since.
+    Inherited,
+    Known,
+    /// The task was ended without its engine. Its container is inspected when the engine is back.
+    Abandoned,
+}
+
+impl Certainty {
+    pub(super) fn new(maybe_running: bool) -> Self {
+        match maybe_running {
+            true => Self::Inherited,
+            false => Self::Known,
+        }
+    }
+
+    pub(super) fn inspected(&mut self) {
+        if *self == Self::Inherited {
+            *self = Self::Known;
+        }
+    }
+}
+
+impl Machine {
+    /// Reports that the engine is unreachable, which delays the operation under way.
+    pub fn engine_away(&mut self, why: &str, now_ns: i64) {
+        if self.busy.is_some() && self.status.state() < TaskState::Running {
+            self.say(&format!("waiting: {why}"), now_ns);
+        }
+        // An inspection comes before the start, because after a start without an answer nobody knows
+        // whether the container runs.
+        if self.status.state() < TaskState::Starting {
+            self.touched();
+        }
+    }
+
+    /// Has the container inspected again, because the engine answers.
+    pub fn engine_back(&mut self) {
+        if self.certainty == Certainty::Abandoned {
+            self.certainty = Certainty::Known;
+        }
+        self.touched();
+    }
+
+    /// Returns the id of the container and the pid of its process, if it was last seen running.
+    pub fn process(&self) -> Option<(&str, i64)> {
+        let container = self.status.container.as_ref().filter(|c| c.pid > 0)?;
+        Some((container.container_id.as_str(), container.pid))
+    }
+
+    /// Whether the container must have stopped, because its node's lease has lapsed.
+    pub fn is_fenced(&self) -> bool {
+        self.fenced.is_some()
+    }
+
+    /// Ends the task without its engine, unless it may still run. `is_alive`: whether its
+    /// [`process`](Self::process) exists, if that is known.
+    pub fn abandon(&mut self, is_alive: Option<bool>, why: &str, now_ns: i64) {
+        let Some(assignment) = &self.assignment else {
+            return;
+        };
+        let has_data = self.has_volumes() || assignment.fence_after_ns > 0;
+        if self.is_terminal() {
+            // Nothing is left to decide, but the task's other containers wait for its operation.
+        } else if self.process().is_some() {
+            if is_alive != Some(false) {
+                return;
+            }
+            if let Some(container) = &mut self.status.container {
+                container.pid = 0;
+            }
+            self.end(TaskState::Shutdown, WITH_ENGINE, String::new(), now_ns);
+        } else if self.status.state() < TaskState::Starting && self.certainty == Certainty::Known {
+            self.give_back(why.to_owned(), now_ns);
+        } else if has_data || self.status.state() == TaskState::Running {
+            // It may run, or the engine may yet start it beside a replacement on the same volume.
+            return;
+        } else {
+            let message = "given up: its engine does not answer";
+            self.end(TaskState::Shutdown, message, why.to_owned(), now_ns);
+        }
+        self.container = Container::Unknown;
+        self.certainty = Certainty::Abandoned;
+    }
+
+    /// Ends a task that has not started, so that another node can take it.
+    pub(super) fn give_back(&mut self, why: String, now_ns: i64) {
+        self.container = Container::Unknown;
+        self.end(TaskState::Shutdown, NOT_STARTED, why, now_ns);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{assignment, drive, running, view};
+    use super::*;
+    use crate::runtime::Phase;
+    use crate::task::machine::{Next, Operation, Outcome};
+
+    #[test]
+    fn a_running_task_ends_only_if_its_process_is_gone() {
+        let mut machine = running();
+        for is_alive in [Some(true), None] {
+            machine.abandon(is_alive, "away", 2);
+            assert_eq!(machine.status().state(), TaskState::Running);
+        }
+        machine.abandon(Some(false), "away", 2);
+        assert_eq!(machine.status().state(), TaskState::Shutdown);
+        assert_eq!(machine.status().message, WITH_ENGINE);
+        assert_eq!(machine.next(3), Next::Idle);
+    }
+
+    #[test]
+    fn a_task_that_never_started_is_given_back() {
+        let new = || Machine::assigned(assignment(TaskState::Running), false);
+        let mut hung = new();
+        assert_eq!(hung.next(1), Next::Run(Operation::Create));
+        hung.abandon(None, "away", 2);
+        assert!(hung.wants_interrupt());
+        let mut full = new();
+        let no_space = Outcome::NoSpace("full".into());
+        drive(&mut full, vec![(Operation::Create, no_space)]);
+        for machine in [hung, full] {
+            assert_eq!(machine.status().state(), TaskState::Shutdown);
+            assert_eq!(machine.status().message, NOT_STARTED);
+        }
+    }
+
+    fn starting(fence_after_ns: i64) -> Machine {
+        let mut assignment = assignment(TaskState::Running);
+        assignment.fence_after_ns = fence_after_ns;
+        let mut machine = Machine::assigned(assignment, false);
+        let created = Outcome::Created("c".into());
+        drive(&mut machine, vec![(Operation::Create, created)]);
+        assert_eq!(machine.next(1), Next::Run(Operation::Start));
+        machine.abandon(None, "away", 2);
+        machine
+    }
+
+    #[test]
+    fn a_start_that_the_engine_carries_out_late_is_undone() {
+        let mut machine = starting(0);
+        assert_eq!(machine.status().state(), TaskState::Shutdown);
+        machine.finished(Outcome::Interrupted, 2);
+        machine.engine_back();
+        let seen = Outcome::Seen(Some(view(Phase::Running)));
+        drive(&mut machine, vec![(Operation::Inspect, seen)]);
+        assert_eq!(machine.next(3), Next::Run(Operation::Stop));
+    }
+
+    #[test]
+    fn a_task_that_may_start_on_a_shared_volume_is_not_given_up() {
+        assert_eq!(starting(1).status().state(), TaskState::Starting);
+    }
+}

@@ -1,0 +1,71 @@
+//! Outages of the engine in the event loop: after a grace period, tasks that do not run are given up.
+
+use std::time::Duration;
+
+use skep_proto::companions;
+use skep_proto::v1::TaskState;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::Tasks;
+use crate::clock::now_ns;
+use crate::runtime::Runtime;
+
+/// Interval at which the processes of tasks are checked during an outage.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time that an engine which does not answer gets to come back, as from a restart.
+pub(super) const GRACE: Duration = Duration::from_secs(5);
+/// Grace period of an engine that answers pings but lists no containers. It may only be busy.
+pub(super) const BUSY_GRACE: Duration = Duration::from_secs(60);
+
+impl<R: Runtime> Tasks<R> {
+    /// Subscribes to the time at which a task last failed to start for lack of disk space.
+    pub fn no_space(&self) -> watch::Receiver<Option<Instant>> {
+        self.no_space.subscribe()
+    }
+
+    /// Records a failure of the engine; tasks are given up if it lasts for `grace`.
+    pub(super) fn engine_failed(&mut self, error: String, grace: Duration) {
+        let at = Instant::now() + grace;
+        self.give_up_at = Some(self.give_up_at.map_or(at, |earlier| earlier.min(at)));
+        self.engine_error.send_replace(error);
+    }
+
+    /// Ends an outage, and has every container inspected.
+    pub(super) fn engine_back(&mut self) {
+        self.give_up_at = None;
+        self.engine_error.send_replace(String::new());
+        for entry in self.entries.values_mut() {
+            entry.machine.engine_back();
+        }
+    }
+
+    /// Kills fenced containers, and after the grace period ends the tasks that do not run. Returns the
+    /// containers to step.
+    pub(super) fn check_outage(&mut self) -> Vec<String> {
+        let is_over = self.give_up_at.is_some_and(|at| at <= Instant::now());
+        let why = self.engine_error.borrow().clone();
+        let ids: Vec<String> = self.entries.keys().cloned().collect();
+        for id in &ids {
+            // Companions follow their main container, which sorts before them.
+            let (task_id, companion) = companions::split(id);
+            let main = self.entries.get(task_id).filter(|_| !companion.is_empty());
+            let stays = main.is_some_and(|m| m.machine.status().state() <= TaskState::Running);
+            let has_lapsed = self.has_lapsed(id);
+            let Some(entry) = self.entries.get_mut(id) else {
+                continue;
+            };
+            let mut is_alive = None;
+            if let Some((container, pid)) = entry.machine.process() {
+                if has_lapsed || entry.machine.is_fenced() {
+                    self.runtime.kill(container, pid);
+                }
+                is_alive = self.runtime.is_alive(container, pid);
+            }
+            if is_over && !stays {
+                entry.machine.abandon(is_alive, &why, now_ns());
+            }
+        }
+        ids
+    }
+}
