@@ -374,6 +374,9 @@ impl Manager {
                 cut_off.join(", ")
             ));
         }
+        let outdated = skep_core::planner::outdated_state(&world);
+        info.warnings
+            .extend(outdated.map(|p| format!("{}; {}", p.what, p.notes.join("; "))));
         if leadership.leader.is_none() {
             info.warnings.push(
                 "the swarm has no leader: it is possible that too few managers are online; more \

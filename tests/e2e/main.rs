@@ -23,6 +23,7 @@ mod ansible;
 mod attached;
 mod backups;
 mod beside;
+mod changed_hosts;
 mod clients;
 mod container;
 mod dashboard;

@@ -20,7 +20,7 @@ use crate::measure::{self, Loads};
 use crate::network::{self, Bridges, Keys, Networks};
 use crate::reach::Reached;
 use crate::runtime::{DockerRuntime, Owner, Runtime};
-use crate::session::{Session, SessionState};
+use crate::session::{Claim, Session, SessionState};
 use crate::store::{Journal, Store};
 use crate::task::{Board, Lease, Tasks, TasksHandle};
 use crate::volumes::{Peers, report};
@@ -266,6 +266,7 @@ impl Worker {
             restored_at_ns: known.restored_at_ns,
             credentials: config.credentials,
             leaving: leaving.clone(),
+            claim: Claim::new(),
         };
         let mut conversation = JoinSet::new();
         conversation.spawn(talk.run(config.heartbeats));

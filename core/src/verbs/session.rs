@@ -36,7 +36,7 @@ pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execut
     let is_ready = stored.state() == NodeState::Ready && found.status.is_some();
     let status = NodeStatus {
         state: NodeState::Ready.into(),
-        message: String::new(),
+        message: cut(&verb.message),
         since_ns: if is_ready {
             stored.since_ns
         } else {
@@ -83,23 +83,30 @@ pub(super) fn node_lost(context: &Context<'_>, verb: &NodeLost) -> Result<Execut
         let Some(found) = context.world.node(id) else {
             continue;
         };
-        // A node that is down stays down until it opens a new session.
-        if found.state() == state || found.state() == NodeState::Down {
+        let stored = found.status.clone().unwrap_or_default();
+        let (is_same, message) = (found.state() == state, cut(&verb.message));
+        let is_news = match found.state() {
+            _ if verb.awaited => !stored.awaited || stored.message != message,
+            // A node that is down stays down until it opens a new session.
+            NodeState::Down => false,
+            NodeState::Suspect => !is_same || stored.message != message,
+            NodeState::Ready | NodeState::Unknown => !is_same,
+        };
+        if !is_news {
             continue;
         }
-        let addr = found
-            .status
-            .as_ref()
-            .map(|s| s.addr.clone())
-            .unwrap_or_default();
         changes.push(patch_node(NodePatch {
             id: id.clone(),
             status: Some(NodeStatus {
                 state: state.into(),
-                message: cut(&verb.message),
-                addr,
-                since_ns: context.now,
-                awaited: false,
+                message,
+                addr: stored.addr,
+                since_ns: if is_same {
+                    stored.since_ns
+                } else {
+                    context.now
+                },
+                awaited: verb.awaited,
             }),
             ..NodePatch::default()
         }));

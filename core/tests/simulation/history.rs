@@ -155,6 +155,7 @@ impl History {
             addr: "10.0.0.1".to_owned(),
             description,
             running: worker.reports(now, true),
+            ..NodeSeen::default()
         })
     }
 
@@ -166,6 +167,7 @@ impl History {
             node_ids: vec![id.to_owned()],
             state: state.into(),
             message: "simulated".to_owned(),
+            ..NodeLost::default()
         })
     }
 

@@ -18,6 +18,7 @@ use super::network::{Network, Peers, keep_links};
 use super::store::{self, Opened, Published};
 use super::types::{Member, Raft};
 use super::{Config, Consensus, follow, pace, reads, takeover};
+use crate::state::node::newer_term;
 
 /// Threads reserved for consensus.
 const THREADS: usize = 2;
@@ -166,7 +167,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
 
 fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config)> {
     let force = config.force_new_cluster;
-    let mut opened = store::open(&config.dir, config.keys.clone(), published, force)?;
+    let mut opened = store::open(&config.dir, config.keys.clone(), published.clone(), force)?;
     let failed = |what: &str, error: io::Error| {
         Error::internal(format!("cannot {what}: {error}"))
             .hint("make room on the disk or repair it, then start again")
@@ -180,9 +181,11 @@ fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config
             node_id: config.node_id.clone(),
             addr: config.addr.clone(),
         };
+        let world = published.world.load();
+        let reported = world.nodes().filter_map(|node| newer_term(node)).max();
         opened
             .store
-            .force_alone(config.raft_id, me)
+            .force_alone(config.raft_id, me, reported.unwrap_or(0))
             .map_err(|error| failed("make a cluster of this manager alone", error))?;
         opened.lost_writes = false;
     }

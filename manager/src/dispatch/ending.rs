@@ -14,6 +14,9 @@ pub const LEADER_METADATA: &str = "skep-leader";
 /// Metadata key of a refusal: milliseconds to wait before reconnecting.
 pub const BUSY_METADATA: &str = "skep-back-in-ms";
 
+/// Pause between the calls of a worker that is denied a session.
+const DENIED_PAUSE: Duration = Duration::from_secs(2);
+
 /// Reason why a worker's connection ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ending {
@@ -35,6 +38,8 @@ pub enum Ending {
     Busy(Duration),
     /// The worker sent an invalid message.
     Refused(Error),
+    /// The worker gets no session until an operator acts, and keeps calling meanwhile.
+    Denied(Error),
 }
 
 impl Ending {
@@ -44,6 +49,7 @@ impl Ending {
             Self::NotLeader => return Some(not_leader(leadership)),
             Self::Gone | Self::Left => return None,
             Self::Busy(back_in) => return Some(busy(*back_in)),
+            Self::Denied(error) => return Some(retry_after(error.clone(), DENIED_PAUSE)),
             Self::Replaced => {
                 return Some(Status::aborted("this node began another session"));
             }
@@ -65,6 +71,10 @@ fn busy(back_in: Duration) -> Status {
         Code::Exhausted,
         format!("very many workers begin a session at the moment: come back in {back_in:?}"),
     );
+    retry_after(error, back_in)
+}
+
+fn retry_after(error: Error, back_in: Duration) -> Status {
     let mut status = Status::from(error);
     let millis = u64::try_from(back_in.as_millis()).unwrap_or(u64::MAX);
     status.metadata_mut().insert(BUSY_METADATA, millis.into());

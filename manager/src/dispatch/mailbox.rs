@@ -46,6 +46,8 @@ pub struct Due {
     pub reaches: Vec<ReachOrder>,
     /// Tasks that no host routes new connections to.
     pub unlisted: Vec<String>,
+    /// Number of a probe that the worker is to answer.
+    pub probe: Option<u64>,
 }
 
 /// Collects pending messages from many producers for one worker's session.
@@ -100,6 +102,11 @@ impl Mailbox {
     /// Records that the list of managers changed.
     pub fn managers(&self) {
         self.put(|due| due.managers = true);
+    }
+
+    /// Requests an answer to a probe, which also answers those with lower numbers.
+    pub fn probe(&self, number: u64) {
+        self.put(|due| due.probe = due.probe.max(Some(number)));
     }
 
     /// Requests a certificate renewal for `role`.

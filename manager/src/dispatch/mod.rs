@@ -10,7 +10,9 @@
 
 mod assignment;
 mod authorize;
+mod claim;
 mod description;
+mod doubt;
 mod ending;
 mod gate;
 mod heartbeat;
@@ -27,6 +29,7 @@ mod pace;
 mod presence;
 mod reach;
 mod reign;
+mod rollback;
 mod roster;
 mod router;
 mod scale;

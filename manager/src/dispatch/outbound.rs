@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use prost::Message;
 use skep_proto::Error;
 use skep_proto::files::Holdings;
 use skep_proto::v1::{
-    Assignments, Files, LeaderMessage, LogUnsubscribe, Managers, Node, NodeState, Notice,
+    Assignments, Files, LeaderMessage, LogUnsubscribe, Managers, Node, NodeState, Notice, Probe,
     StatusAck, Unlisted, Welcome, leader_message, notice,
 };
 
@@ -63,6 +64,10 @@ impl Worker<'_> {
         loop {
             let due = self.session.mailbox.take().await;
             let world = self.world(due.version).await?;
+            if let Some(number) = due.probe {
+                self.send(leader_message::Message::Probe(Probe { number }))
+                    .await?;
+            }
             for sequence in due.acks.iter().copied() {
                 self.send(leader_message::Message::StatusAck(StatusAck { sequence }))
                     .await?;
@@ -121,6 +126,7 @@ impl Worker<'_> {
             put: assignments_of(world, self.node_id),
             remove: Vec::new(),
             restored_at_ns: world.cluster().map_or(0, |c| c.restored_at_ns),
+            rolled_back: self.session.rolled_back.swap(false, Ordering::Relaxed),
         };
         self.assign(world, held, full).await?;
         Ok(revision)

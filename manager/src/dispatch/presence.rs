@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Node, NodeLost, NodeSeen, NodeState};
+use skep_proto::v1::{Node, NodeLost, NodeState};
 
+use super::doubt::Doubt;
 use super::ending::Ending;
 use super::liveness::{Step, Timing, Vital, judge};
 use super::reign::Reign;
-use crate::state::node::LEFT;
+use crate::state::node::{LEADER_IN_DOUBT, LEFT};
 
 /// Debounce after a sign of life or of loss, so that concurrent ones are committed together.
 const GATHER: Duration = Duration::from_millis(5);
@@ -37,12 +38,13 @@ const NODES_MAX: usize = 1_024;
 
 /// Watches all nodes until the leadership term ends.
 pub(super) async fn watch(reign: Arc<Reign>) {
+    let mut doubt = Doubt::default();
     loop {
         let timing = reign.timing();
         let now_ns = reign.shared.clock.now_ns();
         let floor_ns = reign.roster.stall_floor_ns(now_ns, timing.grace_ns);
         let began = Instant::now();
-        let (plan, next_ns) = look(&reign, timing, floor_ns, now_ns);
+        let (plan, next_ns) = look(&reign, &mut doubt, timing, floor_ns, now_ns);
         let rest = began.elapsed().saturating_mul(LOOK_PART);
         let acted = plan.carry_out(&reign).await;
         let now_ns = reign.shared.clock.now_ns();
@@ -73,13 +75,20 @@ pub(super) async fn pulse(reign: Arc<Reign>) {
 struct Plan {
     seen: Vec<String>,
     suspect: Vec<String>,
+    spared: Vec<String>,
     left: Vec<String>,
     silent: Vec<String>,
     sessionless: Vec<String>,
     grace: Duration,
 }
 
-fn look(reign: &Reign, timing: Timing, floor_ns: u64, now_ns: u64) -> (Plan, Option<u64>) {
+fn look(
+    reign: &Reign,
+    doubt: &mut Doubt,
+    timing: Timing,
+    floor_ns: u64,
+    now_ns: u64,
+) -> (Plan, Option<u64>) {
     let world = reign.shared.follow.world();
     let is_member = reign.members.of(&world);
     reign.roster.retain(&is_member);
@@ -89,7 +98,7 @@ fn look(reign: &Reign, timing: Timing, floor_ns: u64, now_ns: u64) -> (Plan, Opt
     };
     let mut next_ns: Option<u64> = None;
     let vital = |node: &Node| reign.roster.member(node.id(), now_ns).vital(floor_ns);
-    let vitals: Vec<(&Arc<Node>, Vital)> = world
+    let mut vitals: Vec<(&Arc<Node>, Vital)> = world
         .nodes()
         .filter(|node| is_member(node.id()))
         .map(|node| (node, vital(node)))
@@ -100,15 +109,36 @@ fn look(reign: &Reign, timing: Timing, floor_ns: u64, now_ns: u64) -> (Plan, Opt
     };
     let to_come = vitals.iter().filter(to_come).count();
     let rush_ns = reign.roster.rush_floor_ns((vitals.len(), to_come), now_ns);
-    for (node, mut vital) in vitals {
-        if node.is_awaited() && vital.heard_ns.is_none() {
-            continue;
-        }
+    vitals.retain(|(node, vital)| !node.is_awaited() || vital.session);
+    for (_, vital) in &mut vitals {
         vital.expected_ns = vital.expected_ns.max(rush_ns);
+    }
+    let is_due = |(node, vital): &(&Arc<Node>, Vital)| {
+        judge(node.state(), vital, timing, now_ns).0 == Some(Step::Silent)
+    };
+    if vitals.iter().any(is_due) {
+        let expected = vitals.iter().filter(|(n, _)| n.state() != NodeState::Down);
+        doubt.update(expected.map(|(_, vital)| vital), floor_ns, timing, now_ns);
+    }
+    for (node, vital) in vitals {
         let (step, at) = judge(node.state(), &vital, timing, now_ns);
         next_ns = next_ns.into_iter().chain(at).min();
+        let message = node.status.as_ref().map_or("", |status| &status.message);
+        let has_news = || {
+            let is_ready = node.state() == NodeState::Ready && vital.session;
+            is_ready && message != reign.roster.member(node.id(), now_ns).warning(now_ns)
+        };
         let list = match step {
+            None if has_news() => &mut plan.seen,
             None => continue,
+            Some(Step::Silent) if doubt.spares(&vital, timing, now_ns) => {
+                let again_ns = now_ns.saturating_add(timing.period_ns);
+                next_ns = Some(next_ns.map_or(again_ns, |at| at.min(again_ns)));
+                if message == LEADER_IN_DOUBT {
+                    continue;
+                }
+                &mut plan.spared
+            }
             Some(Step::Seen) => &mut plan.seen,
             Some(Step::Suspect) => &mut plan.suspect,
             Some(Step::Left) => &mut plan.left,
@@ -130,6 +160,7 @@ impl Plan {
                 NodeState::Suspect,
                 "its connection broke".to_owned(),
             ),
+            (self.spared, NodeState::Suspect, LEADER_IN_DOUBT.to_owned()),
             (self.left, NodeState::Down, LEFT.to_owned()),
             (
                 self.silent,
@@ -162,6 +193,7 @@ async fn lost(reign: &Reign, node_ids: &[String], state: NodeState, message: &st
         node_ids: node_ids.to_vec(),
         state: state.into(),
         message: message.to_owned(),
+        awaited: false,
     });
     if let Err(error) = reign.write(verb, WRITE_TIMEOUT).await {
         tracing::warn!(%error, ?state, "cannot commit that nodes are lost");
@@ -183,13 +215,7 @@ async fn seen(reign: &Reign, node_id: &str) {
     let Some(session) = reign.roster.session(node_id) else {
         return;
     };
-    let (addr, description) = session.about();
-    let verb = Verb::NodeSeen(NodeSeen {
-        node_id: node_id.to_owned(),
-        addr,
-        description,
-        running: Vec::new(),
-    });
+    let verb = reign.node_seen(node_id, &session, Vec::new());
     if let Err(error) = reign.write(verb, WRITE_TIMEOUT).await {
         tracing::warn!(%error, node_id, "cannot commit that a node is back");
     }

@@ -1,11 +1,11 @@
 //! Dispatcher state for one leadership term.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{WriteRequest, WriteResponse};
+use skep_proto::v1::{NodeSeen, TaskReport, WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -17,7 +17,7 @@ use super::logs::Broker;
 use super::members::Members;
 use super::networks::{Interests, Parts, Unlisting};
 use super::reach::Orders;
-use super::roster::{Clock, Roster};
+use super::roster::{Clock, Roster, Session};
 use super::wake::Asked;
 use super::{presence, router, scale, wake};
 use crate::metrics;
@@ -72,6 +72,10 @@ impl Shared {
 /// State of one leadership term: sessions, liveness, log subscriptions.
 pub(super) struct Reign {
     pub term: u64,
+    /// Version of the state when the term began, which includes all that earlier leaders sent.
+    pub first_version: u64,
+    /// Whether a node has reported a newer term.
+    pub is_outdated: AtomicBool,
     /// Cancelled when the leadership ends.
     pub token: CancellationToken,
     pub shared: Arc<Shared>,
@@ -104,6 +108,8 @@ impl Reign {
         let timing = shared.timing();
         Arc::new(Self {
             term,
+            first_version: shared.follow.world().version(),
+            is_outdated: AtomicBool::new(false),
             token: shared.shutdown.child_token(),
             shared: shared.clone(),
             roster: Roster::default(),
@@ -132,6 +138,19 @@ impl Reign {
         let timing = self.shared.timing();
         self.period_ns.store(timing.period_ns, Ordering::Relaxed);
         timing
+    }
+
+    /// Returns the write that marks the node of `session` as ready, with these tasks.
+    pub fn node_seen(&self, node_id: &str, session: &Session, running: Vec<TaskReport>) -> Verb {
+        let now_ns = self.shared.clock.now_ns();
+        let (addr, description) = session.about();
+        Verb::NodeSeen(NodeSeen {
+            node_id: node_id.to_owned(),
+            addr,
+            description,
+            running,
+            message: self.roster.member(node_id, now_ns).warning(now_ns),
+        })
     }
 
     /// Commits one write in this term or not at all, because the observations of this leader are

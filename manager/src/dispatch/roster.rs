@@ -1,15 +1,16 @@
 //! Registry of the nodes as this leader sees them: sessions and last signs of life.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use skep_proto::v1::{NetworkReport, NodeDescription};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::claim::{Claim, Duplicate};
 use super::ending::Ending;
 use super::liveness::{Rush, Vital};
 use super::mailbox::Mailbox;
@@ -62,6 +63,12 @@ pub struct Session {
     pub mailbox: Mailbox,
     /// Notified when the description is to be recorded again, because the state can hold more of it.
     pub(super) redescribe: Notify,
+    /// The process behind the session.
+    pub(super) claim: Claim,
+    /// Whether the worker has yet to be told that the state is older than what it has seen.
+    pub(super) rolled_back: AtomicBool,
+    /// Number of the last probe that the worker has answered.
+    pub(super) probed: watch::Sender<u64>,
     about: Mutex<(String, Option<NodeDescription>)>,
     networks: Mutex<NetworkState>,
     ending: OnceLock<Ending>,
@@ -76,6 +83,9 @@ impl Session {
             began: Instant::now(),
             mailbox: Mailbox::default(),
             redescribe: Notify::new(),
+            claim: Claim::default(),
+            rolled_back: AtomicBool::new(false),
+            probed: watch::Sender::new(0),
             about: Mutex::new((addr, description)),
             networks: Mutex::default(),
             ending: OnceLock::new(),
@@ -114,6 +124,14 @@ impl Session {
         lock(&self.networks).report = Some(report);
     }
 
+    /// Waits until the worker answers a probe with this number. Returns false if the session ends first.
+    pub async fn probe(&self, number: u64) -> bool {
+        let mut probed = self.probed.subscribe();
+        self.mailbox.probe(number);
+        let answered = async { probed.wait_for(|last| *last >= number).await.is_ok() };
+        self.ended.run_until_cancelled(answered).await == Some(true)
+    }
+
     /// Ends the session; only the first reason is kept.
     pub fn end(&self, why: Ending) {
         let _ = self.ending.set(why);
@@ -135,6 +153,7 @@ pub struct Member {
     /// Cancelled when the node is removed from the swarm.
     pub removed: CancellationToken,
     links: Mutex<Links>,
+    duplicate: Mutex<Option<Duplicate>>,
 }
 
 #[derive(Debug, Default)]
@@ -158,12 +177,24 @@ impl Member {
         Self {
             heard_ns: AtomicU64::new(0),
             removed: CancellationToken::new(),
+            duplicate: Mutex::default(),
             links: Mutex::new(Links {
                 expected_ns: now_ns,
                 sessionless_ns: now_ns,
                 ..Links::default()
             }),
         }
+    }
+
+    /// Locks the record of a refused host with this node's identity.
+    pub fn duplicate(&self) -> std::sync::MutexGuard<'_, Option<Duplicate>> {
+        lock(&self.duplicate)
+    }
+
+    /// Returns the status message of the node while it is ready.
+    pub fn warning(&self, now_ns: u64) -> String {
+        let warning = self.duplicate().as_ref().and_then(|d| d.warning(now_ns));
+        warning.unwrap_or_default()
     }
 
     /// Records a sign of life.

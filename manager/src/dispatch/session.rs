@@ -1,13 +1,13 @@
 //! One worker's session: a hello, then assignments down and statuses up.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use skep_proto::transport::Peer;
-use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    Hello, LeaderMessage, NodeDescription, NodeSeen, Notice, Role, TaskReport, WorkerMessage,
-    leader_message, notice, worker_message,
+    Hello, LeaderMessage, NodeDescription, Notice, Role, TaskReport, WorkerMessage, leader_message,
+    notice, worker_message,
 };
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
@@ -20,7 +20,7 @@ use super::outbox::{Outbox, Queued};
 use super::pace::Pace;
 use super::reign::Reign;
 use super::roster::{Member, Session};
-use super::statuses;
+use super::{claim, rollback, statuses};
 
 /// Timeout for the worker's hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +47,9 @@ pub(super) async fn run(
         () = reign.token.cancelled() => Ending::NotLeader,
         ending = serve(&reign, &peer, addr, &mut inbound, &outbox) => ending,
     };
-    tracing::info!(node_id = peer.node_id, ?ending, "session ended");
+    if !matches!(ending, Ending::Denied(_)) {
+        tracing::info!(node_id = peer.node_id, ?ending, "session ended");
+    }
     let last_words = async {
         if ending == Ending::Removed {
             let notice = Notice {
@@ -92,8 +94,13 @@ async fn serve(
             ));
         }
     };
+    let member = reign
+        .roster
+        .member(&peer.node_id, reign.shared.clock.now_ns());
+    if let Err(error) = claim::check(reign, (&peer.node_id, &member), &hello, &addr).await {
+        return Ending::Denied(error);
+    }
     let now_ns = reign.shared.clock.now_ns();
-    let member = reign.roster.member(&peer.node_id, now_ns);
     let place = match reign.gate.enter(now_ns) {
         Ok(place) => place,
         Err(back_in) => {
@@ -103,14 +110,16 @@ async fn serve(
             return Ending::Busy(back_in);
         }
     };
-    let session = Arc::new(Session::new(
+    let mut session = Session::new(
         reign.shared.next_serial(),
         addr,
         hello
             .description
             .clone()
             .map(|d| completed(&reign.shared.follow.world(), &peer.node_id, d)),
-    ));
+    );
+    session.claim = (&hello).into();
+    let session = Arc::new(session);
     match member.open(&session, now_ns) {
         None => {
             return Ending::Refused(Error::new(
@@ -156,6 +165,7 @@ impl Drop for Open<'_> {
     fn drop(&mut self) {
         let now_ns = self.reign.shared.clock.now_ns();
         self.member.close(self.session, self.left, now_ns);
+        self.session.end(Ending::Gone);
         self.reign.stirred.notify_one();
         self.reign.logs.refresh_all();
     }
@@ -177,6 +187,9 @@ impl Worker<'_> {
         inbound: &mut Streaming<WorkerMessage>,
         place: Place<'_>,
     ) -> Ending {
+        if let Err(ending) = rollback::check(self.reign, self.node_id, &hello).await {
+            return ending;
+        }
         tracing::info!(
             node_id = self.node_id,
             version = hello.version,
@@ -206,6 +219,9 @@ impl Worker<'_> {
     async fn announce(&self, hello: Hello) -> Result<u64> {
         let world = self.reign.shared.follow.world();
         let is_awaited = world.node(self.node_id).is_some_and(|n| n.is_awaited());
+        self.session
+            .rolled_back
+            .store(is_awaited, Ordering::Relaxed);
         let newer = if is_awaited {
             statuses::newer(&world, &hello.tasks)
         } else {
@@ -228,13 +244,7 @@ impl Worker<'_> {
 
     /// Commits that the node is ready and runs these tasks. Returns the state version.
     async fn seen(&self, running: Vec<TaskReport>) -> Result<u64> {
-        let (addr, description) = self.session.about();
-        let verb = Verb::NodeSeen(NodeSeen {
-            node_id: self.node_id.to_owned(),
-            addr,
-            description,
-            running,
-        });
+        let verb = self.reign.node_seen(self.node_id, self.session, running);
         let response = self.reign.write(verb, ANNOUNCE_TIMEOUT).await?;
         Ok(response.version)
     }
@@ -286,6 +296,9 @@ impl Worker<'_> {
                     self.reign.measured(self.node_id, &batch);
                 }
                 Some(worker_message::Message::Held(held)) => self.reign.held(held),
+                Some(worker_message::Message::Probe(probe)) => {
+                    self.session.probed.send_replace(probe.number);
+                }
                 // Ignores an unknown message from a newer worker.
                 None => {}
             }
@@ -296,13 +309,7 @@ impl Worker<'_> {
         let world = self.reign.shared.follow.world();
         self.session
             .describe(completed(&world, self.node_id, description));
-        let (addr, description) = self.session.about();
-        let verb = Verb::NodeSeen(NodeSeen {
-            node_id: self.node_id.to_owned(),
-            addr,
-            description,
-            running: Vec::new(),
-        });
+        let verb = self.reign.node_seen(self.node_id, self.session, Vec::new());
         self.reign.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
     }
 }

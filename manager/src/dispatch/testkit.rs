@@ -249,14 +249,10 @@ impl Swarm {
     }
 
     fn changes_of(&self, verb: &Verb) -> Vec<Change> {
-        let set = |id: &str, state: i32, addr: &str, description: Option<NodeDescription>| Change {
+        let set = |id: &str, status: NodeStatus, description: Option<NodeDescription>| Change {
             change: Some(change::Change::Node(Box::new(NodePatch {
                 id: id.to_owned(),
-                status: Some(NodeStatus {
-                    state,
-                    addr: addr.to_owned(),
-                    ..NodeStatus::default()
-                }),
+                status: Some(status),
                 description,
                 ..NodePatch::default()
             }))),
@@ -273,19 +269,25 @@ impl Swarm {
         };
         match verb {
             Verb::NodeSeen(seen) => {
-                let ready = NodeState::Ready.into();
+                let ready = NodeStatus {
+                    state: NodeState::Ready.into(),
+                    message: seen.message.clone(),
+                    addr: seen.addr.clone(),
+                    ..NodeStatus::default()
+                };
                 let mut changes = told(&seen.running);
-                changes.push(set(
-                    &seen.node_id,
-                    ready,
-                    &seen.addr,
-                    seen.description.clone(),
-                ));
+                changes.push(set(&seen.node_id, ready, seen.description.clone()));
                 changes
             }
             Verb::NodeLost(lost) => {
                 let ids = lost.node_ids.iter();
-                ids.map(|id| set(id, lost.state, "", None)).collect()
+                let status = NodeStatus {
+                    state: lost.state,
+                    message: lost.message.clone(),
+                    awaited: lost.awaited,
+                    ..NodeStatus::default()
+                };
+                ids.map(|id| set(id, status.clone(), None)).collect()
             }
             Verb::ReportStatuses(reports) => told(&reports.reports),
             _ => Vec::new(),
@@ -476,13 +478,19 @@ pub type Message = leader_message::Message;
 impl Worker {
     /// Opens a session and sends the hello.
     pub async fn hello(manager: &Manager, node_id: &str, tasks: Vec<TaskReport>) -> Self {
-        let mut client = manager.dial(node_id).await;
-        let (up, messages) = tokio::sync::mpsc::channel(64);
         let hello = Hello {
             description: node(node_id).description,
             tasks,
             version: "test".to_owned(),
+            ..Hello::default()
         };
+        Self::greet(manager, node_id, hello).await
+    }
+
+    /// Opens a session with this hello.
+    pub async fn greet(manager: &Manager, node_id: &str, hello: Hello) -> Self {
+        let mut client = manager.dial(node_id).await;
+        let (up, messages) = tokio::sync::mpsc::channel(64);
         up.send(worker(worker_message::Message::Hello(hello)))
             .await
             .unwrap();

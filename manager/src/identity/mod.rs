@@ -26,6 +26,7 @@ pub use ca::{Csr, RootAuthority, Subject};
 pub use found::{FoundOptions, Founding, found};
 pub use operator::{Operator, issue_context, issue_operator};
 pub use random::{join_token, random_id, token_secret};
+pub(crate) use restore::above_all_terms;
 pub use restore::{HostOptions, Restored, restore};
 pub use rotation::{begin_rotation, finish_rotations};
 pub use service::{IdentityOptions, IdentityService};

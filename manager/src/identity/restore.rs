@@ -89,7 +89,7 @@ pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<
 
 /// Returns a term above all that workers may know: those since the backup, and those of an earlier
 /// restore. A swarm has less than one election a second, so the seconds since 1970 are such a term.
-fn above_all_terms(term: u64, now_ns: i64) -> u64 {
+pub(crate) fn above_all_terms(term: u64, now_ns: i64) -> u64 {
     let second = u64::try_from(now_ns / 1_000_000_000).unwrap_or(0);
     second.max(term + (1 << 20))
 }

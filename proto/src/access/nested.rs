@@ -182,6 +182,7 @@ mod tests {
             description: Some(NodeDescription::default()),
             tasks: vec![task(), task()],
             version: "1".into(),
+            ..Hello::default()
         };
         let message = WorkerMessage {
             message: Some(Up::Hello(hello)),

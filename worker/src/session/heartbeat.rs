@@ -126,6 +126,11 @@ impl Heartbeater {
         }));
     }
 
+    /// Sends no heartbeats until the next [`beat`](Self::beat).
+    pub fn stop(&self) {
+        self.target.send_replace(None);
+    }
+
     /// Waits until the manager stops accepting heartbeats; returns why.
     pub async fn lost(&mut self) -> String {
         loop {

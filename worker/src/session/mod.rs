@@ -2,6 +2,7 @@
 //! heartbeats from a separate thread. Losing the session touches no container, except those of
 //! tasks that are to be fenced.
 
+mod claim;
 mod dialer;
 mod heartbeat;
 mod restored;
@@ -17,6 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub use self::claim::Claim;
 use self::dialer::Dialer;
 pub use self::dialer::options;
 use self::heartbeat::Heartbeater;
@@ -84,6 +86,8 @@ pub struct Session {
     pub restored_at_ns: i64,
     /// Cancelled once this host leaves the swarm and none of its containers are left.
     pub leaving: CancellationToken,
+    /// Tells this process apart from others with the same identity.
+    pub claim: Claim,
 }
 
 impl Session {
@@ -107,7 +111,7 @@ impl Session {
             let seek = Seek::new(&known.leader, &addrs, &self.seeds, period);
             let leaving = self.leaving.clone();
             let opened = tokio::select! {
-                opened = self.open(&mut dialer, seek, &mut known) => opened,
+                opened = self.open(&mut dialer, seek, &mut known, &heartbeater) => opened,
                 () = leaving.cancelled() => return,
             };
             period = opened.period();

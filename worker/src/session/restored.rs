@@ -19,7 +19,8 @@ pub(super) fn placed(
 /// Updates, from a full set of assignments, which tasks run on although no leader knows them.
 /// Returns false if nothing changed.
 pub(super) fn update(known: &mut Known, change: &Assignments, reports: &[TaskReport]) -> bool {
-    let is_new = change.restored_at_ns != 0 && change.restored_at_ns != known.restored_at_ns;
+    let is_restored = change.restored_at_ns != 0 && change.restored_at_ns != known.restored_at_ns;
+    let is_new = is_restored || change.rolled_back;
     let may_stay = |id: &String| is_new || known.kept.contains(id);
     let kept: Vec<String> = reports
         .iter()
@@ -38,7 +39,7 @@ pub(super) fn update(known: &mut Known, change: &Assignments, reports: &[TaskRep
              until they end or `docker rm --force` removes them"
         );
     }
-    if is_new {
+    if is_restored {
         known.restored_at_ns = change.restored_at_ns;
     }
     known.kept = kept;
@@ -102,6 +103,19 @@ mod tests {
         reports[2] = report("c", TaskState::Complete);
         assert!(update(&mut known, &full(7, &["a", "b"]), &reports));
         assert!(known.kept.is_empty());
+    }
+
+    #[test]
+    fn tasks_that_a_rolled_back_state_lacks_are_kept() {
+        let mut known = Known::default();
+        let reports = [report("a", TaskState::Running)];
+        let rolled_back = Assignments {
+            rolled_back: true,
+            ..full(0, &[])
+        };
+        assert!(update(&mut known, &rolled_back, &reports));
+        assert!(!update(&mut known, &full(0, &[]), &reports));
+        assert_eq!(known.kept, ["a"]);
     }
 
     #[test]

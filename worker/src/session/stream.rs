@@ -1,6 +1,7 @@
 //! One session: its handshake, and the message loop until it ends.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -20,6 +21,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::Session;
+use super::claim::DUPLICATE;
 use super::dialer::Dialer;
 use super::heartbeat::{Heartbeater, Target};
 use super::restored::{placed, update};
@@ -84,7 +86,13 @@ struct Refused {
 
 impl Session {
     /// Asks managers until one of them is the leader and opens a session.
-    pub async fn open(&self, dialer: &mut Dialer, mut seek: Seek, known: &mut Known) -> Opened {
+    pub async fn open(
+        &self,
+        dialer: &mut Dialer,
+        mut seek: Seek,
+        known: &mut Known,
+        heartbeater: &Heartbeater,
+    ) -> Opened {
         dialer.keep(|addr| seek.knows(addr));
         let start = Instant::now();
         let mut asked = FuturesUnordered::new();
@@ -105,7 +113,11 @@ impl Session {
             };
             under_way.remove(&addr);
             let refused = match answer {
-                Ok(opened) if opened.term >= known.term => return opened,
+                Ok(opened) if opened.term >= known.term => {
+                    // Only a leader of an older version admits a process that was refused.
+                    self.claim.is_refused.store(false, Ordering::Relaxed);
+                    return opened;
+                }
                 Ok(opened) => Box::new(Refused {
                     error: Error::unavailable(format!(
                         "manager {addr} leads in the outdated term {}: term {} is known",
@@ -123,7 +135,15 @@ impl Session {
                 hint = ?refused.hint,
                 "this manager accepts no session"
             );
-            self.fail(&format!("manager {addr}: {}", refused.error));
+            if refused.error.code() == Code::Exists {
+                // They would count as the other host's.
+                heartbeater.stop();
+                self.stand_down(known).await;
+            }
+            match self.claim.is_refused.load(Ordering::Relaxed) {
+                true => self.fail(DUPLICATE),
+                false => self.fail(&format!("manager {addr}: {}", refused.error)),
+            }
             if refused.is_silent {
                 dialer.drop_connection(&addr);
             }
@@ -206,6 +226,8 @@ impl Session {
             description: Some(description.clone()),
             tasks: placed(self.board.all(), |id| self.store.place(id)),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            term: self.state.borrow().term,
+            ..self.claim.hello()
         };
         let _ = up
             .send(WorkerMessage {
@@ -312,7 +334,12 @@ impl Session {
                         known.term = message.term;
                         self.remember(known);
                     }
-                    if let Some(message) = message.message
+                    if let Some(Down::Probe(probe)) = message.message {
+                        let echo = WorkerMessage { message: Some(Up::Probe(probe)) };
+                        if up.send_timeout(echo, SEND_TIMEOUT).await.is_err() {
+                            return format!("manager {addr} reads no more");
+                        }
+                    } else if let Some(message) = message.message
                         && let Err(why) = self.told(message, &addr, known, &mut is_complete).await
                     {
                         return format!("manager {addr}: {why}");
@@ -394,6 +421,9 @@ impl Session {
                 if !*is_complete {
                     return Err("it sent changes before the complete assignments".into());
                 }
+                self.claim
+                    .revision
+                    .store(change.revision, Ordering::Relaxed);
                 self.files.told(&change);
                 self.networks.nameservers.told(&change);
                 self.loads.labels.told(&change);
@@ -421,7 +451,7 @@ impl Session {
             Down::StopLogs(stop) => self.publishers.close(&stop.id),
             Down::Files(files) => self.files.take(files.files),
             Down::Networks(tables) => self.networks.tell(tables)?,
-            Down::Managers(_) | Down::Welcome(_) => {}
+            Down::Managers(_) | Down::Welcome(_) | Down::Probe(_) => {}
         }
         Ok(())
     }

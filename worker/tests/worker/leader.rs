@@ -254,7 +254,7 @@ impl Service {
                 Some(Up::Load(batch)) => {
                     self.0.lock().unwrap().readings.extend(batch.readings);
                 }
-                Some(Up::Network(_) | Up::Held(_)) | None => {}
+                Some(Up::Network(_) | Up::Held(_) | Up::Probe(_)) | None => {}
             }
         }
         self.0.lock().unwrap().session = None;

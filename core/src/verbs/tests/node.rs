@@ -57,6 +57,7 @@ fn lost(id: &str, state: NodeState) -> Verb {
         node_ids: vec![id.to_owned()],
         state: state.into(),
         message: "gone".to_owned(),
+        ..NodeLost::default()
     })
 }
 

@@ -9,6 +9,7 @@ fn seen(id: &str, hostname: &str, running: Vec<TaskReport>) -> Verb {
             ..NodeDescription::default()
         }),
         running,
+        ..NodeSeen::default()
     })
 }
 
@@ -17,6 +18,7 @@ fn lost(id: &str, state: i32) -> Verb {
         node_ids: vec![id.to_owned(), "unknown".to_owned()],
         state,
         message: "silent".to_owned(),
+        ..NodeLost::default()
     })
 }
 

@@ -288,6 +288,7 @@ impl Leader {
                     node_ids: vec![id],
                     state,
                     message: String::new(),
+                    ..NodeLost::default()
                 }));
             }
             Step::Availability(n, availability) => self.available(n, availability),
@@ -330,6 +331,7 @@ impl Leader {
             addr: "10.0.0.1".to_owned(),
             description: Some(host(&format!("w{n}"))),
             running: vec![],
+            ..NodeSeen::default()
         }));
     }
 

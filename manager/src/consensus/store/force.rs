@@ -10,13 +10,23 @@ use openraft::{EntryPayload, Membership};
 use super::log::put_entry;
 use super::meta::put_vote;
 use super::{Batch, Store};
+use crate::clock::now_ns;
 use crate::consensus::types::{Entry, LeaderId, LogId, Member, RaftId, Vote};
+use crate::identity::above_all_terms;
+
+/// Maximum by which a worker's report raises the term, so that a false one cannot exhaust the terms.
+const REPORTED_LEAD_MAX: u64 = 1 << 40;
 
 impl Store {
     /// Appends, in a term above all known ones, a membership entry with this manager as the only
     /// member. After that it elects itself and commits everything in its log. Only for a store on
-    /// which no Raft is running.
-    pub(in crate::consensus) fn force_alone(&self, me: RaftId, member: Member) -> io::Result<()> {
+    /// which no Raft is running. `reported`: the newest term that a worker has reported.
+    pub(in crate::consensus) fn force_alone(
+        &self,
+        me: RaftId,
+        member: Member,
+        reported: u64,
+    ) -> io::Result<()> {
         let (last, vote) = (self.last_log_id()?, self.vote()?);
         if last.is_none() {
             return Err(io::Error::new(
@@ -24,10 +34,12 @@ impl Store {
                 "this disk holds no swarm: start without --force-new-cluster",
             ));
         }
-        let term = last
+        let own = last
             .map_or(0, |id| id.leader_id.term)
-            .max(vote.map_or(0, |vote| vote.leader_id.term))
-            + 1;
+            .max(vote.map_or(0, |vote| vote.leader_id.term));
+        // Workers that have not called yet may know a newer term too.
+        let known = reported.clamp(own, own.saturating_add(REPORTED_LEAD_MAX));
+        let term = above_all_terms(known, now_ns());
         let group = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, member)]))
             .map_err(io::Error::other)?;
         let at = LogId::new(LeaderId::new(term, me), last.map_or(0, |id| id.index + 1));

@@ -11,7 +11,7 @@ use crate::seam::Follow;
 const PERIOD: Duration = Duration::from_millis(150);
 
 async fn manager() -> Manager {
-    let changes = [put(cluster_beating(PERIOD)), put_node("n1"), put_node("n2")];
+    let changes = [put(cluster_beating(PERIOD)), put_node("n1")];
     Manager::start(Swarm::leading(changes)).await
 }
 
@@ -97,4 +97,18 @@ async fn a_state_that_somebody_else_got_wrong_is_put_right() {
     down.status = Some(NodeStatus::default());
     manager.swarm.change([put(down)]);
     manager.swarm.until_state("n1", NodeState::Ready).await;
+}
+
+#[tokio::test]
+async fn nodes_that_are_all_silent_are_spared_for_a_while() {
+    let period = Duration::from_millis(50);
+    let changes = [put(cluster_beating(period)), put_node("n1"), put_node("n2")];
+    let began = std::time::Instant::now();
+    let manager = Manager::start(Swarm::leading(changes)).await;
+    manager.swarm.until_state("n1", NodeState::Suspect).await;
+    let world = manager.swarm.world();
+    let status = world.node("n1").unwrap().status.as_ref().unwrap();
+    assert_eq!(status.message, crate::state::node::LEADER_IN_DOUBT);
+    manager.swarm.until_state("n1", NodeState::Down).await;
+    assert!(began.elapsed() >= period * 60);
 }

@@ -1,0 +1,128 @@
+//! Decides which of two processes with one node's identity has the session, as when a host was
+//! cloned.
+//!
+//! Invariant: a process is refused only after the other has answered a probe that was sent later than
+//! its hello. So a daemon that restarted, or a host that rebooted or moved, is never refused.
+
+use std::time::Duration;
+
+use skep_proto::v1::Hello;
+use skep_proto::{Code, Error};
+
+use super::reign::Reign;
+use super::roster::{Member, Session};
+
+/// Timeout for the answer to a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum sessions that are probed for one hello; their holder may reconnect meanwhile.
+const PROBES_MAX: usize = 3;
+/// A session that is younger than this may only have won the race to a new leader.
+const RACE: Duration = Duration::from_secs(30);
+/// Smallest difference between the ages of two processes that tells which is older.
+const AGE_MARGIN: Duration = Duration::from_secs(1);
+/// Time after its last call for which a refused host is reported.
+const REPORTED_NS: u64 = 15_000_000_000;
+
+/// The process behind a session.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Claim {
+    /// Random id of the process; 0: unknown.
+    instance: u64,
+    /// Age of the process at its hello.
+    age: Duration,
+}
+
+impl From<&Hello> for Claim {
+    fn from(hello: &Hello) -> Self {
+        Self {
+            instance: hello.instance,
+            age: Duration::from_nanos(u64::try_from(hello.age_ns).unwrap_or(0)),
+        }
+    }
+}
+
+/// Last call of a host that was refused.
+#[derive(Debug, Clone)]
+pub struct Duplicate {
+    addr: String,
+    seen_ns: u64,
+}
+
+impl Duplicate {
+    fn is_recent(&self, now_ns: u64) -> bool {
+        now_ns.saturating_sub(self.seen_ns) < REPORTED_NS
+    }
+
+    /// Returns the node's status message while the refused host keeps calling.
+    pub fn warning(&self, now_ns: u64) -> Option<String> {
+        self.is_recent(now_ns).then(|| {
+            format!(
+                "a second host, at {}, has the same identity (a clone?) and is refused",
+                self.addr
+            )
+        })
+    }
+}
+
+/// Checks that the sender of `hello`, at `addr`, may replace the node's session.
+pub(super) async fn check(
+    reign: &Reign,
+    (node_id, member): (&str, &Member),
+    hello: &Hello,
+    addr: &str,
+) -> Result<(), Error> {
+    if hello.duplicate {
+        record(reign, node_id, member, addr);
+        return Err(refusal(node_id));
+    }
+    for _ in 0..PROBES_MAX {
+        let holder = member.session();
+        let Some(holder) = holder.filter(|holder| is_rival(holder, hello.into(), addr)) else {
+            break;
+        };
+        // The node is not silent while one of its processes waits here.
+        let timeout_ns = u64::try_from(PROBE_TIMEOUT.as_nanos()).unwrap_or(u64::MAX);
+        member.expect(reign.shared.clock.now_ns().saturating_add(timeout_ns));
+        let probe = holder.probe(reign.shared.next_serial());
+        match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
+            Ok(true) => return Err(refusal(node_id)),
+            Ok(false) => {}
+            Err(_) => break,
+        }
+    }
+    Ok(())
+}
+
+/// Whether `holder` may be another process than the claimant, and keeps its session if it is alive.
+fn is_rival(holder: &Session, claim: Claim, addr: &str) -> bool {
+    let (held, held_for) = (holder.claim, holder.began.elapsed());
+    // The clone of a running virtual machine has the same instance, at another address.
+    let is_same = held.instance == claim.instance && holder.about().0 == addr;
+    let is_original = held_for < RACE && claim.age > held.age.saturating_add(held_for + AGE_MARGIN);
+    held.instance != 0 && claim.instance != 0 && !is_same && !is_original
+}
+
+/// Records the call of a refused host. Of several, the first is reported.
+fn record(reign: &Reign, node_id: &str, member: &Member, addr: &str) {
+    let seen_ns = reign.shared.clock.now_ns();
+    let mut duplicate = member.duplicate();
+    match duplicate.as_mut().filter(|known| known.is_recent(seen_ns)) {
+        Some(known) if known.addr == addr => known.seen_ns = seen_ns,
+        Some(_) => {}
+        None => {
+            tracing::warn!(
+                node_id,
+                addr,
+                "refusing a second host with the same identity, probably a clone: run `skep swarm \
+                 leave` there, then join it as a node of its own"
+            );
+            let addr = addr.to_owned();
+            *duplicate = Some(Duplicate { addr, seen_ns });
+            reign.stirred.notify_one();
+        }
+    }
+}
+
+fn refusal(node_id: &str) -> Error {
+    Error::new(Code::Exists, "another host has this node's identity").on(format!("node {node_id}"))
+}

@@ -1,0 +1,73 @@
+//! Detects that the state is older than what a worker has seen, as after the restore of a manager's
+//! disk from a snapshot.
+//!
+//! Invariant: what a worker claims changes only its own node. The leader never raises its term for it,
+//! because a manager with the newer state may be alive elsewhere; the operator decides that.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{Hello, NodeLost, NodeState};
+use skep_proto::{Error, Result};
+
+use super::ending::Ending;
+use super::reign::Reign;
+use crate::state::node::{NEWER_TERM, newer_term};
+
+/// Timeout for committing that a node is awaited.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Marks a node that has seen a newer state as awaited, so that its tasks are treated as after a restore
+/// from a backup. Refuses its session if it would reject this leader's term.
+pub(super) async fn check(reign: &Reign, node_id: &str, hello: &Hello) -> Result<(), Ending> {
+    let world = reign.shared.follow.world();
+    if hello.term > reign.term {
+        if world.node(node_id).and_then(|node| newer_term(node)) != Some(hello.term) {
+            // Fails on a leader that was deposed, which is the usual cause of a newer term.
+            let marked = mark(reign, node_id, format!("{NEWER_TERM}{}", hello.term));
+            marked.await.map_err(Ending::Refused)?;
+        }
+        if !reign.is_outdated.swap(true, Ordering::Relaxed) {
+            tracing::error!(
+                node_id,
+                seen = hello.term,
+                term = reign.term,
+                "a node has seen a newer term: if this manager was restored from a disk or VM \
+                 snapshot, `skep swarm init --force-new-cluster` continues from its state"
+            );
+        }
+        return Err(Ending::Denied(Error::precondition(format!(
+            "it leads in the outdated term {}, and this node has seen term {}: `skep explain` on a \
+             manager names the way on",
+            reign.term, hello.term
+        ))));
+    }
+    let newest = match hello.term < reign.term {
+        true => reign.first_version,
+        false => world.version(),
+    };
+    if hello.revision > newest {
+        let message = "it has seen a newer state than the managers have";
+        let marked = mark(reign, node_id, message.to_owned());
+        marked.await.map_err(Ending::Refused)?;
+        tracing::warn!(
+            node_id,
+            seen = hello.revision,
+            version = newest,
+            "a node has seen a newer state: changes were lost, as after the restore of a disk or VM \
+             snapshot; its newer containers run on"
+        );
+    }
+    Ok(())
+}
+
+async fn mark(reign: &Reign, node_id: &str, message: String) -> Result<()> {
+    let verb = Verb::NodeLost(NodeLost {
+        node_ids: vec![node_id.to_owned()],
+        state: NodeState::Unknown.into(),
+        message,
+        awaited: true,
+    });
+    reign.write(verb, WRITE_TIMEOUT).await.map(|_| ())
+}

@@ -1,0 +1,66 @@
+//! This process's claim to be the node, which a leader refuses if another host has the same identity.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use skep_proto::v1::{Assignments, Hello};
+use tokio::time::Instant;
+
+use super::Session;
+use crate::store::Known;
+
+/// Error of a host that was refused.
+pub(super) const DUPLICATE: &str = "another host has the same identity and holds this node's \
+    session, as after a machine was cloned, so this host runs no tasks. To make it a node of its own: \
+    skep swarm leave, then join again. To use it instead of the other host: stop the daemon there, \
+    then restart it here";
+
+/// Identity and history of this process, as leaders are told.
+#[derive(Debug)]
+pub struct Claim {
+    instance: u64,
+    began: Instant,
+    /// Whether a leader has refused this process in favour of another.
+    pub(super) is_refused: AtomicBool,
+    /// Revision of the last assignments.
+    pub(super) revision: AtomicU64,
+}
+
+impl Claim {
+    pub fn new() -> Self {
+        Self {
+            instance: rand::random::<u64>().max(1),
+            began: Instant::now(),
+            is_refused: AtomicBool::new(false),
+            revision: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns a hello with the fields about this process.
+    pub(super) fn hello(&self) -> Hello {
+        Hello {
+            instance: self.instance,
+            age_ns: i64::try_from(self.began.elapsed().as_nanos()).unwrap_or(i64::MAX),
+            duplicate: self.is_refused.load(Ordering::Relaxed),
+            revision: self.revision.load(Ordering::Relaxed),
+            ..Hello::default()
+        }
+    }
+}
+
+impl Session {
+    /// Removes all tasks after the first refusal, because they are the other host's.
+    pub(super) async fn stand_down(&self, known: &mut Known) {
+        if self.claim.is_refused.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        tracing::error!("{DUPLICATE}");
+        known.kept.clear();
+        self.remember(known);
+        let none = Assignments {
+            full: true,
+            ..Assignments::default()
+        };
+        self.files.told(&none);
+        self.tasks.assign(none, Vec::new()).await;
+    }
+}
