@@ -21,6 +21,8 @@ mod meta;
 mod newer_format;
 mod open;
 mod recover;
+#[cfg(test)]
+mod recovery_tests;
 mod reseal;
 mod restored;
 mod sealed_file;
