@@ -50,6 +50,8 @@ const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// How long a forwarded write waits for this manager to become the leader or to learn of
 /// another.
 const SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout for catching up with the leader before a caller is refused.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum concurrent watches and followed logs per manager.
 const STREAMS_MAX: usize = 1_024;
 /// Maximum concurrent connections to containers (exec, attach, files, ports) through one manager.
@@ -174,22 +176,41 @@ impl ControlService {
         if call.forwarded {
             self.leads(call.deadline).await?;
         }
-        let world = match call.rights.is_full() {
-            true => self.world(),
-            // The scope is that of the objects as they are now.
-            false => self.fresh(call).await?,
-        };
-        if let Some(asker) = request.asker.as_ref().filter(|_| call.from_manager) {
-            call.on_behalf(&world, asker)?;
-        }
-        prepare(&mut request, call, &world, &self.parts.node_id)?;
-        if let Some(Verb::UpdateNode(verb)) = &request.verb {
-            check_demotion(&world, verb, &self.parts.members.voters())?;
+        // The scope of limited rights is that of the objects as they are now, and a new root is
+        // signed by the present one.
+        let is_rotation = matches!(request.verb, Some(Verb::RotateRootCa(_)));
+        // Otherwise this manager's own state may let a write pass, but is too old to refuse one.
+        let has_passed = call.rights.is_full()
+            && !is_rotation
+            && match self.admit_write(call, &mut request, &self.world()) {
+                Err(error) if error.code() == Code::Invalid => return Err(error),
+                admitted => admitted.is_ok(),
+            };
+        if !has_passed {
+            let world = self.fresh(call).await?;
+            self.admit_write(call, &mut request, &world)?;
         }
         match Names::wanted(&request) {
             Some(names) => self.create_named(names, call.deadline).await,
             None => self.parts.write.write(request, call.deadline).await,
         }
+    }
+
+    /// Checks and completes a write before it goes to the proposer. May be repeated after an error.
+    fn admit_write(
+        &self,
+        call: &mut Call,
+        request: &mut WriteRequest,
+        world: &World,
+    ) -> Result<()> {
+        if let Some(asker) = request.asker.as_ref().filter(|_| call.from_manager) {
+            call.on_behalf(world, asker)?;
+        }
+        prepare(request, call, world, &self.parts.node_id)?;
+        if let Some(Verb::UpdateNode(verb)) = &request.verb {
+            check_demotion(world, verb, &self.parts.members.voters())?;
+        }
+        Ok(())
     }
 
     /// Creates a service with the first free name of `names`. The leader may know that a name
@@ -277,7 +298,17 @@ impl Control for ControlService {
             Some(deed) => (deed.action, deed.object.as_str()),
             None => ("a change", ""),
         };
-        let mut call = self.call_for(&request, "Write", action, object)?;
+        let admitted = Call::of(&self.world(), &request, "/skep.v1.Control/Write", action);
+        let mut call = match admitted {
+            Ok(call) => call,
+            Err(error) => {
+                // The context may have been created, or created again, through another manager.
+                if error.object.starts_with("context ") {
+                    self.fresh_world(Instant::now() + CATCH_UP_TIMEOUT).await?;
+                }
+                self.call_for(&request, "Write", action, object)?
+            }
+        };
         let mut answer = self.write_checked(&mut call, request.into_inner()).await;
         if let Some(deed) = deed {
             self.record_write(&call, deed, &answer);

@@ -7,7 +7,7 @@ use skep_proto::v1::{Boundary, Change, Outcome, Transaction, WriteResponse, chan
 use skep_proto::{Error, Result};
 use tokio::sync::oneshot;
 
-use super::Queued;
+use super::{Answer, Queued};
 use crate::control;
 use crate::engine::{Engine, Reason};
 use crate::state::{Applied, Nanos, Seed, World};
@@ -21,10 +21,7 @@ const BATCH_BYTES_SOFT_MAX: usize = 512 << 10;
 const LOWERED_PAUSE_NS: Nanos = 1_000_000_000;
 
 /// A response to send once the log entry is committed.
-type Answer = (
-    oneshot::Sender<Result<WriteResponse>>,
-    Result<WriteResponse>,
-);
+type Pending = (oneshot::Sender<Answer>, Result<WriteResponse>);
 
 /// A Raft log entry being built.
 pub(super) struct Batch {
@@ -34,7 +31,7 @@ pub(super) struct Batch {
     world: World,
     changes: Vec<Change>,
     outcomes: Vec<Outcome>,
-    answers: Vec<Answer>,
+    answers: Vec<Pending>,
     bytes: usize,
     requests: u64,
 }
@@ -118,7 +115,7 @@ impl Batch {
     }
 
     /// Returns the log entry and the responses that wait for its commit.
-    pub fn finish(self) -> (Transaction, Vec<Answer>) {
+    pub fn finish(self) -> (Transaction, Vec<Pending>) {
         let transaction = Transaction {
             at_ns: self.at_ns,
             changes: self.changes,

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use skep_proto::v1::{Change, TimeShift, Transaction, WriteResponse, change};
+use skep_proto::v1::{Change, TimeShift, Transaction, change};
 use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::batch::Batch;
 use super::clock::Clock;
-use super::{Propose, Queued};
+use super::{Answer, Propose, Queued};
 use crate::engine::Engine;
 use crate::seam::{Follow, Leadership};
 use crate::state::{Nanos, Seed, World};
@@ -149,10 +149,15 @@ impl Lead {
                 // Keeps a planner that decided nothing from running again at once.
                 wake_at = wake_at.map(|at| at.max(now.saturating_add(IDLE_PAUSE_NS)));
             }
+            let version = world.version();
             match self.commit(&mut world, transaction, term).await {
                 Ok(()) => {
-                    for (answer, response) in answers {
-                        let _ = answer.send(response);
+                    let unconfirmed_at = (world.version() == version).then_some(version);
+                    for (answer, result) in answers {
+                        let _ = answer.send(Answer {
+                            result,
+                            unconfirmed_at,
+                        });
                     }
                 }
                 Err(error) => {
@@ -270,8 +275,11 @@ fn split(transaction: Transaction, bytes_max: usize) -> Vec<Transaction> {
 }
 
 /// Tells the caller to retry at the new leader; the request id makes that idempotent.
-fn refuse(answer: oneshot::Sender<Result<WriteResponse>>) {
-    let _ = answer.send(Err(Error::unavailable("the leader changed")));
+fn refuse(answer: oneshot::Sender<Answer>) {
+    let _ = answer.send(Answer {
+        result: Err(Error::unavailable("the leader changed")),
+        unconfirmed_at: None,
+    });
 }
 
 #[cfg(test)]

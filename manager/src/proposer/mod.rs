@@ -6,7 +6,8 @@
 //! forwards a request to the leader, and retries through an election.
 //!
 //! Invariant: only this module proposes transactions, so that every entry builds on the one before
-//! it. It decides nothing itself.
+//! it. It decides nothing itself. Every answer is linearizable: it either waits for a log entry, or
+//! is confirmed like a read.
 
 mod batch;
 mod clock;
@@ -28,7 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::seam::{Follow, Leadership, Write, another_leads};
-use crate::state::Applied;
+use crate::state::{Applied, World};
 use forward::Forward;
 
 /// Queue length for the leader's next entry. Beyond it, writers are held back (backpressure).
@@ -46,7 +47,15 @@ pub trait Propose: Send + Sync + 'static {
 /// Write request queued for the next log entry.
 struct Queued {
     request: WriteRequest,
-    answer: oneshot::Sender<Result<WriteResponse>>,
+    answer: oneshot::Sender<Answer>,
+}
+
+/// The leader's answer to a queued request.
+struct Answer {
+    result: Result<WriteResponse>,
+    /// Version of the state that the answer was derived from, if no log entry was committed with
+    /// it. A leader that was deposed unawares gives such answers, too.
+    unconfirmed_at: Option<u64>,
 }
 
 /// Handle for all writes. Clones share one queue.
@@ -88,12 +97,15 @@ impl Proposer {
         request: &WriteRequest,
         deadline: Instant,
     ) -> Result<WriteResponse> {
-        let raise = self.admit(request)?;
+        let raise = match self.admit(&self.follow.world(), request) {
+            Ok(raise) => raise,
+            Err(_) => self.admit(&*self.follow.fresh_world(deadline).await?, request)?,
+        };
         if leadership.is_self {
             if let Some(raise) = raise {
-                self.enqueue(raise).await?;
+                self.execute(&raise, deadline).await?;
             }
-            return self.enqueue(request.clone()).await;
+            return self.execute(request, deadline).await;
         }
         match &leadership.leader {
             Some(leader) => self.forward.write(leader, request, deadline).await,
@@ -101,7 +113,27 @@ impl Proposer {
         }
     }
 
-    async fn enqueue(&self, request: WriteRequest) -> Result<WriteResponse> {
+    /// Executes a write as the leader. An answer without a log entry, such as a refusal, stands only
+    /// if its state had every write that was acknowledged before the request.
+    async fn execute(&self, request: &WriteRequest, deadline: Instant) -> Result<WriteResponse> {
+        let mut answer = self.enqueue(request.clone()).await?;
+        if let Some(version) = answer.unconfirmed_at {
+            let newest = self.follow.fresh_world(deadline).await?.version();
+            if version < newest {
+                // Nothing was changed, so it can be executed again.
+                answer = self.enqueue(request.clone()).await?;
+            }
+            if answer
+                .unconfirmed_at
+                .is_some_and(|version| version < newest)
+            {
+                return Err(Error::unavailable("the leader changed"));
+            }
+        }
+        answer.result
+    }
+
+    async fn enqueue(&self, request: WriteRequest) -> Result<Answer> {
         let (answer, answered) = oneshot::channel();
         self.queue
             .send(Queued { request, answer })
@@ -109,21 +141,20 @@ impl Proposer {
             .map_err(|_| Error::unavailable("this manager is shutting down"))?;
         answered
             .await
-            .unwrap_or_else(|_| Err(Error::unavailable("the leader changed")))
+            .map_err(|_| Error::unavailable("the leader changed"))
     }
 
     /// Refuses what a manager of an older version could not apply. Returns the write that has to
     /// precede this one on the leader, if the state's level is to be raised for it. Checked by each
     /// manager, because a leader of an older version would drop the newer fields unseen.
-    fn admit(&self, request: &WriteRequest) -> Result<Option<WriteRequest>> {
-        let world = self.follow.world();
+    fn admit(&self, world: &World, request: &WriteRequest) -> Result<Option<WriteRequest>> {
         if world.level() >= LEVEL {
             return Ok(None);
         }
         let Some(newer) = level::needed(request, world.level()) else {
             return Ok(None);
         };
-        let behind = level::behind(&world, &self.follow.levels(), newer.level);
+        let behind = level::behind(world, &self.follow.levels(), newer.level);
         if !behind.is_empty() {
             return Err(level::refused(&newer, &behind));
         }

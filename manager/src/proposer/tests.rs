@@ -33,6 +33,8 @@ struct Alone {
     failures: Mutex<VecDeque<Error>>,
     /// Newest level of the state that each manager knows.
     levels: Mutex<BTreeMap<u64, u32>>,
+    /// Result of linearizable reads, if it is not this manager's own state.
+    elsewhere: Mutex<Option<Result<Arc<World>>>>,
 }
 
 impl Alone {
@@ -64,6 +66,7 @@ impl Alone {
             entries: Mutex::default(),
             failures: Mutex::default(),
             levels: Mutex::default(),
+            elsewhere: Mutex::default(),
         })
     }
 
@@ -86,7 +89,8 @@ impl Follow for Alone {
     }
 
     fn fresh_world(&self, _: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        Box::pin(async { Ok(self.world()) })
+        let elsewhere = self.elsewhere.lock().unwrap().clone();
+        Box::pin(async { elsewhere.unwrap_or_else(|| Ok(self.world())) })
     }
 
     fn levels(&self) -> BTreeMap<u64, u32> {
@@ -314,4 +318,25 @@ async fn a_request_that_fits_into_no_entry_is_refused_by_itself() {
     assert!(refused.message.contains("at most 1572864"), "{refused}");
     other.unwrap();
     assert_eq!(alone.services(), 1);
+}
+
+#[tokio::test]
+async fn a_deposed_leader_answers_nothing_from_its_old_state() {
+    let alone = Alone::new(true);
+    let (proposer, _shutdown) = proposer(&alone);
+    proposer.write(create("r1", "web"), soon()).await.unwrap();
+    let mut newer = (*alone.world()).clone();
+    newer.apply(&Transaction::default());
+    for elsewhere in [Err(Error::unavailable("no quorum")), Ok(Arc::new(newer))] {
+        *alone.elsewhere.lock().unwrap() = Some(elsewhere);
+        // A refusal, and a remembered response.
+        for request_id in ["r2", "r1"] {
+            let deadline = Instant::now() + Duration::from_millis(100);
+            let answer = proposer.write(create(request_id, "web"), deadline).await;
+            assert_eq!(answer.unwrap_err().code(), Code::Timeout);
+        }
+    }
+    // A committed entry needs no further confirmation.
+    *alone.elsewhere.lock().unwrap() = Some(Err(Error::internal("not to be asked")));
+    proposer.write(create("r3", "db"), soon()).await.unwrap();
 }
