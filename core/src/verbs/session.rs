@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    CompanionStatus, NodeLost, NodePatch, NodeSeen, NodeState, NodeStatus, ReportStatuses,
+    CompanionStatus, Node, NodeLost, NodePatch, NodeSeen, NodeState, NodeStatus, ReportStatuses,
     TaskPatch, TaskReport, TaskState, TaskStatus,
 };
 use skep_proto::{Error, Result};
@@ -45,6 +46,7 @@ pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execut
         addr,
         awaited: false,
     };
+    let replaced = former_nodes(context, found, &status.addr);
     let number = match found.number {
         0 => context.world.attached().free_number(),
         number => number,
@@ -63,12 +65,39 @@ pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execut
     if patch.status.is_some() || patch.description.is_some() || patch.number.is_some() {
         changes.push(patch_node(patch));
     }
+    changes.extend(replaced);
     let mut warnings = Vec::new();
     changes.extend(statuses(context, id, &verb.running, &mut warnings));
     if stored.awaited {
         changes.extend(newer::adopted(context, id, &verb.running));
     }
     Ok(context.acknowledge(id, changes, warnings))
+}
+
+/// Marks as down the nodes that a restored swarm awaits in vain, because their host has since joined
+/// as `node`, with the same hostname and from the same address.
+fn former_nodes(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
+    let restored_at_ns = context.world.cluster().map_or(0, |c| c.restored_at_ns);
+    if node.meta().created_at_ns < restored_at_ns || node.is_awaited() || addr.is_empty() {
+        return Vec::new();
+    }
+    let namesakes = context.world.nodes_named(node.hostname());
+    namesakes
+        .filter(|old| old.is_awaited() && old.status.as_ref().is_some_and(|s| s.addr == addr))
+        .map(|old| {
+            patch_node(NodePatch {
+                id: old.id().to_owned(),
+                status: Some(NodeStatus {
+                    state: NodeState::Down.into(),
+                    message: format!("its host joined again as node {}", node.id()),
+                    addr: addr.to_owned(),
+                    since_ns: context.now,
+                    awaited: false,
+                }),
+                ..NodePatch::default()
+            })
+        })
+        .collect()
 }
 
 /// Marks nodes as lost, because their sessions broke or fell silent, or because a new leader has

@@ -221,3 +221,30 @@ fn a_status_has_room_for_all_host_ports_of_a_service() {
     swarm.ok(reports(NODE, vec![report]));
     assert_eq!(swarm.task("t1").state(), TaskState::Running);
 }
+
+#[test]
+fn a_reinstalled_host_ends_the_wait_for_its_former_node() {
+    let mut swarm = Swarm::founded();
+    for (id, hostname, addr) in [
+        ("former", "host-new", "10.0.0.9"),
+        ("behind-nat", "other", "10.0.0.9"),
+        ("namesake", "host-new", "10.0.0.8"),
+    ] {
+        let mut node = crate::testing::node(id);
+        node.description = Some(crate::testing::host(hostname));
+        node.status = Some(NodeStatus {
+            state: NodeState::Unknown.into(),
+            addr: addr.to_owned(),
+            awaited: true,
+            ..NodeStatus::default()
+        });
+        swarm.put(node);
+    }
+    let node = Some(joiner("new", Role::Worker));
+    swarm.ok(Verb::RegisterNode(RegisterNode { node }));
+    swarm.ok(seen("new", "host-new", Vec::new()));
+    assert_eq!(swarm.node("former").state(), NodeState::Down);
+    assert!(swarm.node("behind-nat").is_awaited() && swarm.node("namesake").is_awaited());
+    swarm.ok(seen("former", "host-new", Vec::new()));
+    assert_eq!(swarm.node("former").state(), NodeState::Ready);
+}

@@ -29,7 +29,7 @@ pub struct Changes {
     pub members: BTreeMap<Key, Which>,
     /// Networks that were created or removed.
     pub came_or_went: BTreeSet<String>,
-    /// Nodes whose address or encryption keys changed, or that were removed.
+    /// Nodes whose address or encryption keys changed, that went down or came back, or were removed.
     pub peers: BTreeSet<String>,
     /// Nodes whose attached containers changed: their networks or their names.
     pub attached: BTreeSet<String>,
@@ -128,14 +128,16 @@ impl Changes {
         let Some(node) = after.or(before) else { return };
         let addr = |node: Option<&Node>| node.and_then(host_addr).map(str::to_owned);
         let moved = addr(before) != addr(after);
-        if moved || before.and_then(encryption) != after.and_then(encryption) {
+        let is_up = |node: Option<&Node>| node.is_some_and(|n| n.state() != NodeState::Down);
+        // Hosts choose between the keys of nodes with one address by which of them is up.
+        let keys = (before.and_then(encryption), after.and_then(encryption));
+        if moved || keys.0 != keys.1 || (keys.1.is_some() && is_up(before) != is_up(after)) {
             self.peers.insert(node.id().to_owned());
         }
         // Node properties that are part of each task's entry.
         let reached = |node: Option<&Node>| {
-            let is_up = node.is_some_and(|n| n.state() != NodeState::Down);
             let addrs = node.map(|n| own_addrs(n).to_vec());
-            (is_up, node.is_some_and(carries_ipv6), addrs)
+            (is_up(node), node.is_some_and(carries_ipv6), addrs)
         };
         if moved || reached(before) != reached(after) {
             for task in world.tasks_on_node(node.id()) {

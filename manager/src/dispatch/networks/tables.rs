@@ -386,7 +386,11 @@ fn peer(node: &Node) -> Option<Peer> {
         node_id: node.id().to_owned(),
         addr: host_addr(node)?.to_owned(),
         encryption: encryption(node).cloned(),
-        since_ns: node.meta().created_at_ns,
+        // A node that is down yields its address to any other, also to an older one that is back.
+        since_ns: match node.state() {
+            NodeState::Down => 0,
+            _ => node.meta().created_at_ns,
+        },
     })
 }
 

@@ -390,6 +390,27 @@ async fn who_is_on_an_encrypted_network_knows_all_keys_while_they_are_good() {
     let peers = two.next_tables().await.peers;
     assert_eq!(peers.len(), 1);
     assert_eq!(peers[0].encryption.as_ref(), Some(&encryption));
+    // While a node is down, the keys of any other node at its address take precedence.
+    for state in [NodeState::Down, NodeState::Ready] {
+        let mut one = (**manager.swarm.world().node("n1").unwrap()).clone();
+        one.status.get_or_insert_default().set_state(state);
+        manager.swarm.change([put(one)]);
+        let joined_at_ns = manager
+            .swarm
+            .world()
+            .node("n1")
+            .unwrap()
+            .meta
+            .clone()
+            .unwrap()
+            .created_at_ns;
+        let expected = if state == NodeState::Down {
+            0
+        } else {
+            joined_at_ns
+        };
+        assert_eq!(two.next_tables().await.peers[0].since_ns, expected);
+    }
     manager.swarm.change([Change {
         change: Some(change::Change::Remove(Removal {
             kind: Kind::Node.into(),

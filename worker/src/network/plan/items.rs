@@ -116,6 +116,7 @@ pub fn answered(tables: &Tables, network_id: &str, node_id: &str) -> Entries {
 /// A service on a network that this host carries.
 #[derive(Debug)]
 pub struct Served<'a> {
+    tables: &'a Tables,
     network: &'a HostNetwork,
     /// The service and its tasks, from the network tables.
     pub group: &'a Group,
@@ -129,6 +130,7 @@ impl<'a> Served<'a> {
             return None;
         }
         Some(Self {
+            tables,
             network,
             group: tables.backends.get(key)?,
         })
@@ -194,6 +196,12 @@ impl<'a> Served<'a> {
         let mut wanted = KernelState::default();
         let is_here = task.node_id == node_id;
         let host = task.node_addr.parse::<IpAddr>().ok().filter(|_| !is_here);
+        // A reinstalled host has the address of its former node, whose tasks are gone. The kernel
+        // would refuse a route to them through this host's own end of the tunnel.
+        let own = self.tables.peers.get(node_id);
+        if host.is_some() && host == own.and_then(|peer| peer.addr.parse().ok()) {
+            return wanted;
+        }
         for family in Family::ALL {
             let Some(addr) = family.first_of(&task.addrs) else {
                 continue;

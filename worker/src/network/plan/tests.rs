@@ -122,6 +122,18 @@ fn change(told_before: NetworkTables, word: NetworkTables) -> (String, String) {
 }
 
 #[test]
+fn tasks_of_a_former_node_at_this_hosts_address_get_no_route() {
+    let mut reinstalled = told();
+    for backends in &mut reinstalled.backends {
+        let mut former = endpoint("old", "10.0.1.9", "former");
+        (former.node_addr, former.ready) = (HERE.into(), false);
+        backends.endpoints.push(former);
+    }
+    let with = planner().all(&tables(reinstalled));
+    assert_eq!(with, planner().all(&tables(told())));
+}
+
+#[test]
 fn a_service_leads_to_its_tasks_from_its_own_network() {
     let all = planner().all(&tables(told()));
     let script = all.rules.anew();
