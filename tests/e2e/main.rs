@@ -41,6 +41,7 @@ mod firewalls;
 mod follow_image;
 mod forming;
 mod guards;
+mod histories;
 mod hosts;
 mod identity;
 mod images;
