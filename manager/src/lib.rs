@@ -11,6 +11,7 @@ mod clock;
 pub mod consensus;
 pub mod control;
 pub mod dispatch;
+pub mod drill;
 mod enter;
 mod https;
 pub mod identity;

@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use skep_core::level;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{AcceptOptions, Credentials, accept_on};
 use skep_proto::v1::{
-    EndManagerRequest, InfoResponse, IssueResponse, ManagerStatus, Role, SetManager, Transaction,
-    UpdateNode, WriteRequest, end_manager_request, write_request::Verb,
+    InfoResponse, IssueResponse, ManagerStatus, Role, SetManager, Transaction, UpdateNode,
+    WriteRequest, write_request::Verb,
 };
 use skep_proto::{Error, LEVEL, Result, host};
 use tokio::runtime::Handle;
@@ -29,6 +29,7 @@ use crate::clock::now_ns;
 use crate::consensus::{self, Consensus};
 use crate::control::{self, ControlService};
 use crate::dispatch::Dispatcher;
+use crate::drill::{Drills, Isolate};
 use crate::identity::{IdentityOptions, IdentityService, finish_rotations, issue_to_itself};
 use crate::images::ImagesService;
 use crate::keys::{self, ManagerKeys};
@@ -104,6 +105,7 @@ pub struct Manager {
     proposer: Proposer,
     control: ControlService,
     images: ImagesService,
+    drills: Arc<Drills>,
     servers: tokio::sync::Mutex<Vec<JoinHandle<()>>>,
     shutdown: CancellationToken,
 }
@@ -151,6 +153,11 @@ impl Manager {
         // Beside the Raft log, which is removed when this node is demoted.
         let audit = config.dir.with_file_name("audit");
         let audit = AuditLog::open(Some(audit), config.credentials.clone());
+        let drills = Arc::new(Drills {
+            follow: follow.clone(),
+            end: config.end.clone(),
+            filter: Default::default(),
+        });
         let control = ControlService::new(control::Parts {
             node_id: config.node_id.clone(),
             follow: follow.clone(),
@@ -160,10 +167,7 @@ impl Manager {
             networks: Arc::new(dispatcher.clone()),
             loads: Arc::new(dispatcher.clone()),
             reach: Arc::new(dispatcher.clone()),
-            ender: Arc::new(Ender {
-                follow: follow.clone(),
-                end: config.end.clone(),
-            }),
+            ender: drills.clone(),
             explain: engine::explain,
             foresee: engine::foresee,
             audit: audit.clone(),
@@ -207,6 +211,7 @@ impl Manager {
             proposer,
             control,
             images,
+            drills,
             servers: tokio::sync::Mutex::new(servers),
             shutdown,
         }))
@@ -277,6 +282,11 @@ impl Manager {
             .is_some_and(|s| s.role() == Role::Manager);
         let shown = node.manager.as_ref().map(|m| m.raft_id);
         Ok(is_wanted && shown != Some(self.config.raft_id))
+    }
+
+    /// Lets drills cut other hosts off from this manager with `filter`. Only the first call counts.
+    pub fn isolate_with(&self, filter: Arc<dyn Isolate>) {
+        self.drills.filter.get_or_init(|| filter);
     }
 
     /// Writes the swarm's scheduled backups to `destination` while this manager leads.
@@ -509,62 +519,6 @@ impl std::fmt::Debug for Manager {
         f.debug_struct("Manager")
             .field("node_id", &self.config.node_id)
             .finish_non_exhaustive()
-    }
-}
-
-/// Passes a drill's request to the daemon, if this manager leads in the requested term.
-struct Ender {
-    follow: Arc<dyn Follow>,
-    end: mpsc::Sender<EndMode>,
-}
-
-impl control::EndManager for Ender {
-    fn end(
-        &self,
-        request: EndManagerRequest,
-        caller: Option<SocketAddr>,
-    ) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            if let Some(begun) = self.send(&request, caller)? {
-                let lost = |_| Error::internal("the network partition was cancelled");
-                begun.await.map_err(lost)??;
-            }
-            Ok(())
-        })
-    }
-}
-
-impl Ender {
-    /// Sends the request to the daemon. For a network cut, returns the receiver of its result.
-    fn send(
-        &self,
-        request: &EndManagerRequest,
-        caller: Option<SocketAddr>,
-    ) -> Result<Option<oneshot::Receiver<Result<()>>>> {
-        let leadership = self.follow.leadership().borrow().clone();
-        if !leadership.is_self || (request.term != 0 && request.term != leadership.term) {
-            return Err(Error::precondition(
-                "this manager does not lead, and a drill ends only the leader",
-            )
-            .hint("skep node ls shows who leads"));
-        }
-        let (mode, begun) = match request.mode() {
-            end_manager_request::Mode::Kill => (EndMode::Kill, None),
-            end_manager_request::Mode::Stop => (EndMode::Stop, None),
-            end_manager_request::Mode::Cut => {
-                let (begun, hears) = oneshot::channel();
-                let cut = Cut {
-                    duration: Duration::from_nanos(u64::try_from(request.cut_for_ns).unwrap_or(0)),
-                    spared: caller,
-                    begun,
-                };
-                (EndMode::Cut(cut), Some(hears))
-            }
-        };
-        self.end
-            .try_send(mode)
-            .map_err(|_| Error::precondition("this manager is already being ended"))?;
-        Ok(begun)
     }
 }
 

@@ -556,7 +556,7 @@ async fn open_manager(
     .await?;
     manager.back_up_to(Arc::new(backups::Scheduled::default()));
     manager.back_up_volumes_to(Arc::new(backups::ScheduledVolumes::of(&manager)));
-    tokio::spawn(cut::serve_ends(ends, host.end(), listen.port()));
+    cut::serve(&manager, ends, host.end(), listen.port());
     Ok(manager)
 }
 

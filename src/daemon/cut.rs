@@ -1,13 +1,17 @@
-//! Ends that failure drills put to this manager: its process stops, or its network is cut.
+//! Failures that drills cause on this manager: its process stops, or it is cut off from all hosts or
+//! from one.
 //!
 //! A cut drops packets of the cluster's port with an nftables table of its own. Connections stay open, as
-//! they do when a cable is pulled.
+//! they do when a cable is pulled. The kernel ends a cut on time, whatever becomes of this process.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
-use skep_manager::manager::EndMode;
+use futures_util::future::BoxFuture;
+use skep_manager::drill::Isolate;
+use skep_manager::manager::{EndMode, Manager};
 use skep_proto::{Error, Result};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -18,10 +22,59 @@ const CUT_MAX: Duration = Duration::from_secs(60);
 /// Timeout of a call of `nft`.
 const NFT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Table of the cut from all hosts.
 const TABLE: &str = "skep_drill";
+/// Table of the cut from one host.
+const HOST_TABLE: &str = "skep_drill_host";
+
+/// Carries out the drills of a manager that listens on `port`.
+pub fn serve(manager: &Manager, ends: mpsc::Receiver<EndMode>, stop: mpsc::Sender<()>, port: u16) {
+    manager.isolate_with(Arc::new(Filter { port }));
+    tokio::spawn(serve_ends(ends, stop, port));
+}
+
+struct Filter {
+    port: u16,
+}
+
+impl Isolate for Filter {
+    fn isolate(&self, host: IpAddr, duration: Duration) -> BoxFuture<'_, Result<()>> {
+        tracing::warn!(%host, ?duration, "a drill cuts a host off from this manager");
+        Box::pin(async move { nft(&host_rules(self.port, host, duration)).await })
+    }
+
+    fn reconnect(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async { nft(&removal(HOST_TABLE)).await })
+    }
+}
+
+fn host_rules(port: u16, host: IpAddr, duration: Duration) -> String {
+    let family = if host.is_ipv4() { "ip" } else { "ip6" };
+    let input = format!("{family} saddr {host} tcp dport @cut drop;");
+    let output = format!("{family} daddr {host} tcp sport @cut drop;");
+    table(HOST_TABLE, port, duration, &input, &output)
+}
+
+/// Returns the script that replaces a table. Its set `cut` holds `port` until `duration` is over.
+fn table(name: &str, port: u16, duration: Duration, input: &str, output: &str) -> String {
+    // A timeout of 0 would mean none.
+    let ms = duration.min(CUT_MAX).as_millis().max(10);
+    format!(
+        "{}table inet {name} {{\n\
+         set cut {{ type inet_service; flags timeout; elements = {{ {port} timeout {ms}ms }}; }}\n\
+         chain in {{ type filter hook input priority -300; {input} }}\n\
+         chain out {{ type filter hook output priority -300; {output} }}\n}}\n",
+        removal(name)
+    )
+}
+
+/// Returns the script that removes a table. Adding it first makes that succeed if there is none.
+fn removal(name: &str) -> String {
+    format!("add table inet {name}\ndelete table inet {name}\n")
+}
 
 /// Stops this process or cuts its network when a failure drill requests it.
-pub async fn serve_ends(mut ends: mpsc::Receiver<EndMode>, stop: mpsc::Sender<()>, port: u16) {
+async fn serve_ends(mut ends: mpsc::Receiver<EndMode>, stop: mpsc::Sender<()>, port: u16) {
     while let Some(mode) = ends.recv().await {
         match mode {
             EndMode::Kill => {
@@ -39,30 +92,23 @@ pub async fn serve_ends(mut ends: mpsc::Receiver<EndMode>, stop: mpsc::Sender<()
                     duration = ?cut.duration,
                     "a drill partitions this manager from the network"
                 );
-                let begun = begin(port, cut.spared).await;
+                let begun = nft(&rules(port, cut.spared, cut.duration)).await;
                 let failed = begun.is_err();
                 let _ = cut.begun.send(begun);
                 if !failed {
                     tokio::time::sleep(cut.duration.min(CUT_MAX)).await;
                 }
-                if let Err(error) = heal().await {
-                    tracing::error!(
-                        %error,
-                        "cannot end a drill's network partition: restart skep, which tries it again"
-                    );
+                if let Err(error) = nft(&removal(TABLE)).await {
+                    tracing::warn!(%error, "cannot remove the expired rules of a drill");
                 }
             }
         }
     }
 }
 
-/// Drops all traffic to and from `port` on this host, until [`heal`]. Spares the connection from
-/// `spared`, over which the requester hears that the cut has begun.
-async fn begin(port: u16, spared: Option<SocketAddr>) -> Result<()> {
-    nft(&rules(port, spared)).await
-}
-
-fn rules(port: u16, spared: Option<SocketAddr>) -> String {
+/// Returns the script that drops all traffic to and from `port` on this host. Spares the connection
+/// from `spared`, over which the requester hears that the cut has begun.
+fn rules(port: u16, spared: Option<SocketAddr>, duration: Duration) -> String {
     let pass = spared.map_or_else(String::new, |peer| {
         let ip = peer.ip().to_canonical();
         let family = if ip.is_ipv4() { "ip" } else { "ip6" };
@@ -72,23 +118,13 @@ fn rules(port: u16, spared: Option<SocketAddr>) -> String {
              {family} daddr {ip} tcp dport {from} tcp sport {port} accept; "
         )
     });
-    let chain = |name: &str, hook: &str| {
-        format!(
-            "chain {name} {{ type filter hook {hook} priority -300; {pass}\
-             tcp dport {port} drop; tcp sport {port} drop; }}\n"
-        )
-    };
-    let (input, output) = (chain("in", "input"), chain("out", "output"));
-    format!("table inet {TABLE} {{\n{input}{output}}}\n")
+    let both = format!("{pass}tcp dport @cut drop; tcp sport @cut drop;");
+    table(TABLE, port, duration, &both, &both)
 }
 
-/// Ends a network cut. Idempotent; also run at the daemon's start, after a crash.
+/// Ends all cuts. Idempotent; run at the daemon's start, after a crash.
 pub async fn heal() -> Result<()> {
-    // Adding the table first makes the deletion succeed even if there was none.
-    nft(&format!(
-        "add table inet {TABLE}\ndelete table inet {TABLE}\n"
-    ))
-    .await
+    nft(&[TABLE, HOST_TABLE].map(removal).concat()).await
 }
 
 async fn nft(rules: &str) -> Result<()> {
@@ -129,17 +165,22 @@ mod tests {
 
     #[test]
     fn all_is_dropped_but_the_connection_that_asked() {
-        let all = rules(2377, None);
+        let all = rules(2377, None, CUT_MAX * 2);
         assert!(!all.contains("accept"), "{all}");
-        assert_eq!(all.matches("tcp dport 2377 drop").count(), 2);
-        let mapped = rules(2377, Some("[::ffff:10.0.0.9]:40000".parse().unwrap()));
+        assert_eq!(all.matches("tcp dport @cut drop").count(), 2);
+        assert!(all.contains("{ 2377 timeout 60000ms }"), "{all}");
+        let mapped = rules(
+            2377,
+            Some("[::ffff:10.0.0.9]:40000".parse().unwrap()),
+            CUT_MAX,
+        );
         let spared = "ip saddr 10.0.0.9 tcp sport 40000 tcp dport 2377 accept; ";
         assert_eq!(mapped.matches(spared).count(), 2, "{mapped}");
         assert_eq!(
             mapped.matches("ip daddr 10.0.0.9 tcp dport 40000").count(),
             2
         );
-        let six = rules(2377, Some("[fd00::9]:40000".parse().unwrap()));
+        let six = rules(2377, Some("[fd00::9]:40000".parse().unwrap()), CUT_MAX);
         assert!(six.contains("ip6 saddr fd00::9 tcp sport 40000"), "{six}");
     }
 }

@@ -151,7 +151,8 @@ async fn client(
     }
 }
 
-async fn write(manager: &Manager, name: String) -> Result<String> {
+/// Returns the request that creates a service without replicas.
+pub(super) fn creation(name: String) -> WriteRequest {
     let spec = ServiceSpec {
         name: name.clone(),
         task: Some(TaskSpec {
@@ -164,11 +165,15 @@ async fn write(manager: &Manager, name: String) -> Result<String> {
         mode: Some(Mode::Replicated(Replicated { replicas: 0 })),
         ..ServiceSpec::default()
     };
-    let mut request = tonic::Request::new(WriteRequest {
-        request_id: name.clone(),
+    WriteRequest {
+        request_id: name,
         verb: Some(Verb::CreateService(CreateService { spec: Some(spec) })),
         ..WriteRequest::default()
-    });
+    }
+}
+
+async fn write(manager: &Manager, name: String) -> Result<String> {
+    let mut request = tonic::Request::new(creation(name.clone()));
     request.set_timeout(CALL_TIMEOUT);
     manager.control().write(request).await?;
     Ok(name)

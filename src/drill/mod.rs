@@ -1,10 +1,13 @@
-//! `skep drill failover`: ends the leader under a steady load of writes and reads through every
-//! surviving manager, and measures the interruption for each client.
+//! Failure drills. `failover` ends the leader under a steady load of writes and reads through every
+//! surviving manager, and measures the interruption for each client. `partition` also checks the
+//! leader's side of a cut, and `host` measures how soon the tasks of a lost host run elsewhere.
 //!
 //! It is an ordinary client of the gRPC control service, without access to a manager's internals.
 
 mod check;
+mod host;
 mod load;
+mod partition;
 mod progress;
 mod report;
 mod round;
@@ -25,6 +28,11 @@ pub use progress::Progress;
 pub use report::{Report, json, summary, text};
 pub use round::{run, run_watched};
 pub use timeline::label;
+
+pub(crate) use host::{HostDrill, HostReport};
+pub(crate) use partition::{Minority, Reaction};
+pub(crate) use report::show;
+pub(crate) use round::run_round;
 
 /// Way in which the leader fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

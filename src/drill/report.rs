@@ -270,7 +270,8 @@ pub fn summary(reports: &[Report]) -> String {
     out
 }
 
-fn show(d: Duration) -> String {
+/// Formats a duration for reports.
+pub(crate) fn show(d: Duration) -> String {
     let ms = d.as_secs_f64() * 1000.0;
     if ms < 1000.0 {
         format!("{ms:.0} ms")

@@ -13,6 +13,7 @@ use skep_proto::{Error, Result};
 
 use super::check::{Survivors, plan};
 use super::load::{Call, Load, Sample};
+use super::partition::{Minority, probe};
 use super::progress::Progress;
 use super::report::{ClientReport, Report};
 use super::{Manager, Mode, Options};
@@ -35,6 +36,17 @@ pub async fn run_watched(
     options: &Options,
     round: u32,
     progress: &Progress,
+) -> Result<Report> {
+    run_round(managers, options, round, progress, None).await
+}
+
+/// Runs one round. With `minority`, it also observes the leader during and after a cut.
+pub(crate) async fn run_round(
+    managers: &[Manager],
+    options: &Options,
+    round: u32,
+    progress: &Progress,
+    mut minority: Option<&mut Minority>,
 ) -> Result<Report> {
     let plan = plan_by_any(managers).await?;
     let leader = find(managers, &plan.leader)?;
@@ -69,6 +81,9 @@ pub async fn run_watched(
         }
     };
     progress.end(end.at);
+    if let Some(minority) = &mut minority {
+        minority.reactions = probe(leader, &prefix).await;
+    }
     let served = wait_served(&load, end.gone_at, &leader.node_id, options.patience).await;
     tokio::time::sleep(options.settle).await;
     let clients = load.clients.clone();
@@ -83,6 +98,10 @@ pub async fn run_watched(
     let kept: BTreeSet<String> = services(witness, &prefix).await?.into_iter().collect();
     let lost = acknowledged.iter().filter(|n| !kept.contains(**n)).count();
     let back = wait_back(witness, &leader.node_id, options.patience).await;
+    if let Some(minority) = minority.filter(|_| back.is_some()) {
+        let names = services(leader, &prefix).await.map(BTreeSet::from_iter);
+        minority.caught_up = names.is_ok_and(|names| names.is_superset(&kept));
+    }
     let tasks_after = running(witness).await?;
     clean(witness, &prefix).await;
 
@@ -157,6 +176,7 @@ async fn end(leader: &Manager, term: u64, options: &Options) -> Result<End> {
         mode: mode.into(),
         cut_for_ns: i64::try_from(options.cut_for.as_nanos()).unwrap_or(i64::MAX),
         term,
+        ..EndManagerRequest::default()
     });
     request.set_timeout(END_TIMEOUT);
     let told_at = Instant::now();
@@ -271,7 +291,7 @@ async fn running(manager: &Manager) -> Result<BTreeMap<String, String>> {
         .collect())
 }
 
-fn is_running(task: &Task) -> bool {
+pub(super) fn is_running(task: &Task) -> bool {
     task.state() == TaskState::Running && task.desired() == TaskState::Running
 }
 
@@ -292,7 +312,7 @@ async fn plan_by_any(managers: &[Manager]) -> Result<Survivors> {
     Err(refused.unwrap_or(why))
 }
 
-async fn nodes(manager: &Manager) -> Result<Vec<Node>> {
+pub(super) async fn nodes(manager: &Manager) -> Result<Vec<Node>> {
     let objects = list(manager, Kind::Node, Vec::new()).await?;
     Ok(objects
         .into_iter()
@@ -318,7 +338,11 @@ async fn services(manager: &Manager, prefix: &str) -> Result<Vec<String>> {
         .collect())
 }
 
-async fn list(manager: &Manager, kind: Kind, filters: Vec<FilterTerm>) -> Result<Vec<Object>> {
+pub(super) async fn list(
+    manager: &Manager,
+    kind: Kind,
+    filters: Vec<FilterTerm>,
+) -> Result<Vec<Object>> {
     let mut request = tonic::Request::new(ListRequest {
         kind: kind.into(),
         filters,
@@ -354,7 +378,7 @@ fn is_here(addr: &str) -> bool {
     own.any(|own| own)
 }
 
-fn find<'a>(managers: &'a [Manager], node_id: &str) -> Result<&'a Manager> {
+pub(super) fn find<'a>(managers: &'a [Manager], node_id: &str) -> Result<&'a Manager> {
     managers
         .iter()
         .find(|m| m.node_id == node_id)

@@ -52,6 +52,8 @@ fn managers_fail_in_every_way() {
     let web = lab.until_containers(&[1, 2, 3], "web", 3);
     the_drill_ends_the_leader_and_counts_what_was_felt(&lab, &web);
     a_killed_leader_is_replaced_at_once_and_no_container_notices(&lab, &web);
+    the_partition_drill_checks_both_sides(&lab);
+    the_host_drill_moves_the_tasks_of_a_host(&lab);
     a_leader_that_is_told_to_stop_hands_over_first(&lab);
     whatever_is_killed_whenever_what_was_acknowledged_is_there(&lab);
     a_leader_that_is_cut_off_is_replaced_and_steps_down_when_it_is_back(&lab);
@@ -109,6 +111,40 @@ fn a_killed_leader_is_replaced_at_once_and_no_container_notices(lab: &Lab, web: 
         assert_eq!(lab.all_containers("web"), web, "it adopts its containers");
         gone = leader;
     }
+}
+
+fn the_partition_drill_checks_both_sides(lab: &Lab) {
+    let report = eventually(CONVERGE, "a conclusive drill", || {
+        let said = lab.skep(1, &["drill", "partition", "--format", "json"]);
+        if said.err.contains("does not lead") || said.err.contains("inconclusive") {
+            return Err(said.to_string());
+        }
+        said.expect_ok("the drill");
+        Ok(serde_json::from_str::<serde_json::Value>(&said.out).unwrap())
+    });
+    for call in ["read", "write", "lookup"] {
+        assert_eq!(report["minority"][call], "refused", "{report}");
+    }
+    assert_eq!(report["caught_up"], true, "{report}");
+    lab.until_ready(3);
+}
+
+fn the_host_drill_moves_the_tasks_of_a_host(lab: &Lab) {
+    let leader = lab.leader(1);
+    let lost = others(lab, leader)[0];
+    let name = lab.name(lost);
+    lab.skep(1, &["drill", "host", "--force", &lab.name(leader)])
+        .expect_refusal(1, &["is the leader"]);
+    let report = lab.ok(1, &["drill", "host", "--force", "--format", "json", &name]);
+    let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+    assert!(report["down_after_ms"].is_number(), "{report}");
+    assert!(
+        report["tasks"][0]["running_after_ms"].is_number(),
+        "{report}"
+    );
+    lab.until_containers(&[lost], "web", 0);
+    lab.until_containers(&others(lab, lost), "web", 3);
+    lab.until_ready(3);
 }
 
 fn a_leader_that_is_told_to_stop_hands_over_first(lab: &Lab) {

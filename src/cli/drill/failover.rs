@@ -2,17 +2,12 @@
 
 use std::time::Duration;
 
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Code, Error};
 
 use super::super::{CommandError, CommandResult, Exit, Session, parse};
-use crate::client::Client;
-use crate::drill::{self, Manager, Mode, Options, Report};
+use super::{COLUMNS, managers, print_json};
+use crate::drill::{self, Mode, Options, Report};
 use crate::ui::Ui;
-
-/// Validity period of the drill's certificate.
-const CERTIFICATE_LIFE: Duration = Duration::from_secs(24 * 3600);
-/// Width of the chart without a terminal, columns.
-const COLUMNS: usize = 100;
 
 /// Fail the leader under load, and measure the impact on clients
 ///
@@ -65,7 +60,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         reports.push(report);
     }
     if args.format == "json" {
-        ui.line(&serde_json::to_string_pretty(&drill::json(&reports)).map_err(unprintable)?)?;
+        print_json(ui, &drill::json(&reports))?;
     } else if reports.len() > 1 {
         ui.data(&drill::summary(&reports))?;
     }
@@ -73,7 +68,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Fails if a write was lost or a task changed.
-fn verdict(reports: &[Report]) -> CommandResult {
+pub(super) fn verdict(reports: &[Report]) -> CommandResult {
     let lost: usize = reports.iter().map(|r| r.writes_lost).sum();
     let changed: usize = reports.iter().map(|r| r.tasks_changed).sum();
     if lost == 0 && changed == 0 {
@@ -106,15 +101,4 @@ fn options(args: &Args) -> Options {
         patience: duration(args.wait),
         ..Options::default()
     }
-}
-
-/// Connects to every manager of the swarm separately.
-async fn managers(client: &Client) -> Result<Vec<Manager>> {
-    let credentials = client.credentials("drill", CERTIFICATE_LIFE).await?;
-    let nodes = client.nodes(Vec::new()).await?;
-    Ok(Manager::all(&nodes, credentials))
-}
-
-fn unprintable(error: serde_json::Error) -> Error {
-    Error::internal(format!("the report cannot be printed: {error}"))
 }

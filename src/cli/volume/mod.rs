@@ -11,6 +11,8 @@ mod relocate;
 mod restore;
 mod rm;
 
+pub(super) use prune::answers_yes;
+
 use super::{CommandResult, Session, boxed};
 use crate::client::Volumes;
 use crate::ui::Ui;

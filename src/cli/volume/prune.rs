@@ -119,7 +119,7 @@ async fn confirmed(ui: &mut Ui, volumes: &Volumes) -> Result<bool> {
 }
 
 /// Reads the answer to a question from standard input.
-pub(super) async fn answers_yes() -> Result<bool> {
+pub(in crate::cli) async fn answers_yes() -> Result<bool> {
     let answer = tokio::task::spawn_blocking(|| {
         let mut answer = String::new();
         let stdin = std::io::stdin().lock();

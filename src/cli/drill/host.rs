@@ -1,0 +1,104 @@
+//! `skep drill host`
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use skep_proto::{Code, Error};
+
+use super::super::volume::answers_yes;
+use super::super::{CommandError, CommandResult, Exit, Session, parse};
+use super::{managers, print_json};
+use crate::drill::{HostDrill, HostReport, show};
+use crate::ui::Ui;
+
+/// Cut a host off from the leader, and measure how long until its tasks run elsewhere
+///
+/// The tasks are really replaced. Their old containers run until the host is back,
+/// but get no new connections once it is down. Refused for the leader, for a manager
+/// that the quorum needs, and for a host whose tasks have volumes or belong to jobs.
+/// If the drill is interrupted, the cut ends by itself within 10 seconds.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Node to cut off
+    node: String,
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    force: bool,
+    /// Timeout for the tasks to run elsewhere, and for the host to return
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse::duration)]
+    wait: i64,
+    /// text or json
+    #[arg(long, value_name = "FORMAT", default_value = "text", value_parser = ["text", "json"])]
+    format: String,
+}
+
+pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    let client = session.client().await?;
+    let node = client.node(&args.node).await?;
+    let nodes = client.nodes(Vec::new()).await?;
+    let drill = HostDrill::prepare(&managers(&client).await?, &nodes, node).await?;
+    let name = drill.node.hostname();
+    let tasks: Vec<String> = drill.tasks.iter().map(|task| task.short_name()).collect();
+    ui.status(&format!(
+        "This cuts {name} off from the leader, and replaces its tasks: {}",
+        tasks.join(", ")
+    ));
+    if !args.force {
+        ui.status("Are you sure you want to continue? [y/N]");
+        if !answers_yes().await? {
+            let error = Error::precondition(format!("{name} was not cut off"));
+            return Err(error.hint("answer y, or add --force").into());
+        }
+    }
+    let patience = Duration::from_nanos(u64::try_from(args.wait).unwrap_or(0));
+    let report = drill.run(patience).await?;
+    if args.format == "json" {
+        print_json(ui, &to_json(name, &report))?;
+    } else {
+        for line in lines(name, &report) {
+            ui.line(&line)?;
+        }
+    }
+    let waiting = report.tasks.iter().filter(|t| t.running.is_none()).count();
+    let why = match (waiting, report.back_after) {
+        (0, Some(_)) => return Ok(()),
+        (0, None) => format!("{name} was not back in time"),
+        _ => format!(
+            "{waiting} of {} tasks did not run elsewhere in time",
+            tasks.len()
+        ),
+    };
+    let error = Error::new(Code::Timeout, why).hint(
+        "constraints, missing room or a disconnect policy can hold tasks back: see skep explain, \
+         or allow more time with --wait",
+    );
+    Err(CommandError::new(Exit::Failed, error))
+}
+
+fn lines(name: &str, report: &HostReport) -> Vec<String> {
+    let after = |time: Option<Duration>, what: &str| match time {
+        Some(time) => format!("{name} was {what} after {}", show(time)),
+        None => format!("{name} was not {what} in time"),
+    };
+    let mut lines = vec![after(report.down_after, "down")];
+    lines.extend(report.tasks.iter().map(|task| match &task.running {
+        Some((node, time)) => format!("{} ran on {node} after {}", task.name, show(*time)),
+        None => format!("{} did not run elsewhere", task.name),
+    }));
+    lines.push(after(report.back_after, "back from the cut"));
+    lines
+}
+
+fn to_json(name: &str, report: &HostReport) -> Value {
+    let ms = |time: Option<Duration>| time.map(|time| time.as_secs_f64() * 1000.0);
+    let tasks = report.tasks.iter().map(|task| {
+        let (node, time) = task.running.clone().unzip();
+        json!({ "name": task.name, "node": node, "running_after_ms": ms(time) })
+    });
+    json!({
+        "node": name,
+        "down_after_ms": ms(report.down_after),
+        "tasks": tasks.collect::<Vec<_>>(),
+        "back_after_ms": ms(report.back_after),
+    })
+}

@@ -1,0 +1,86 @@
+//! `skep drill partition`
+
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+use skep_proto::{Code, Error};
+
+use super::super::{CommandError, CommandResult, Exit, Session, parse};
+use super::failover::verdict;
+use super::{COLUMNS, managers, print_json};
+use crate::drill::{self, Minority, Mode, Options, Progress, Reaction};
+use crate::ui::Ui;
+
+/// Cut the leader off from the other managers, and check both sides of the partition
+///
+/// The majority has to go on and lose no write. The old leader has to refuse reads
+/// and writes, and to catch up when the cut ends by itself after 2.5 seconds. No task
+/// may change. Refused if the others would be too few for a quorum, and on the leader's host.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Timeout for the majority to serve, and for the old leader to return
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse::duration)]
+    wait: i64,
+    /// text or json
+    #[arg(long, value_name = "FORMAT", default_value = "text", value_parser = ["text", "json"])]
+    format: String,
+}
+
+pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    let options = Options {
+        mode: Mode::Cut,
+        patience: Duration::from_nanos(u64::try_from(args.wait).unwrap_or(0)),
+        ..Options::default()
+    };
+    let managers = managers(&session.client().await?).await?;
+    ui.status("load on the majority, then the leader is cut off");
+    let (mut minority, progress) = (Minority::default(), Progress::default());
+    let report = drill::run_round(&managers, &options, 1, &progress, Some(&mut minority)).await?;
+    let Minority {
+        reactions,
+        caught_up,
+    } = minority;
+    let (name, reports) = (&report.old_leader, std::slice::from_ref(&report));
+    if args.format == "json" {
+        let words = reactions
+            .iter()
+            .map(|(call, r)| ((*call).to_owned(), Value::from(r.word())));
+        let all = json!({
+            "majority": drill::json(reports),
+            "minority": words.collect::<Map<_, _>>(),
+            "caught_up": caught_up,
+        });
+        print_json(ui, &all)?;
+    } else {
+        ui.data(&drill::text(&report, ui.out_columns().unwrap_or(COLUMNS)))?;
+        let words: Vec<_> = reactions
+            .iter()
+            .map(|(call, r)| format!("{call} {}", r.word()))
+            .collect();
+        ui.line(&format!("{name} during the cut: {}", words.join(", ")))?;
+        let has = if caught_up { "has" } else { "does not have" };
+        ui.line(&format!("{name} after the cut: {has} every write"))?;
+    }
+    verdict(reports)?;
+    let any = |wanted: Reaction| reactions.iter().any(|(_, reaction)| *reaction == wanted);
+    let (why, hint) = if any(Reaction::Answered) {
+        (
+            "answered while it was cut off",
+            "upgrade it if it runs an older version of skep",
+        )
+    } else if !caught_up {
+        (
+            "did not catch up in time",
+            "skep node ls shows whether it is reachable",
+        )
+    } else if any(Reaction::Silent) {
+        (
+            "did not reply during the cut, so the drill is inconclusive",
+            "run it again",
+        )
+    } else {
+        return Ok(());
+    };
+    let error = Error::new(Code::Internal, format!("{name} {why}")).hint(hint);
+    Err(CommandError::new(Exit::Failed, error))
+}

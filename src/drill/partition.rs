@@ -1,0 +1,111 @@
+//! `skep drill partition`: cuts the leader off as a minority, and checks both sides of the cut.
+
+use std::time::Duration;
+
+use skep_proto::v1::{Kind, ListRequest, RemoveService, WriteRequest, write_request::Verb};
+use skep_proto::{Code, Error};
+use tonic::{Request, Status};
+
+use super::Manager;
+use super::load::creation;
+
+/// Timeout of a call to the minority; it has to end well before the cut does.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reaction of the cut-off manager to a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reaction {
+    /// It said that it has no quorum.
+    Refused,
+    /// It answered from a state that may be outdated.
+    Answered,
+    /// Nothing arrived in time, which proves neither.
+    Silent,
+}
+
+impl Reaction {
+    /// Returns the word for reports.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Refused => "refused",
+            Self::Answered => "answered",
+            Self::Silent => "got no reply",
+        }
+    }
+}
+
+/// Observations on the cut-off manager.
+#[derive(Debug, Default)]
+pub(crate) struct Minority {
+    /// Reactions during the cut, by the kind of call.
+    pub reactions: Vec<(&'static str, Reaction)>,
+    /// Whether it had every write of the majority after the cut.
+    pub caught_up: bool,
+}
+
+/// Calls the cut-off manager over the one connection that the cut spares. The name of the service
+/// that it is asked to create begins with `prefix`.
+pub(super) async fn probe(manager: &Manager, prefix: &str) -> Vec<(&'static str, Reaction)> {
+    let list = ListRequest {
+        kind: Kind::Node.into(),
+        ..ListRequest::default()
+    };
+    let remove = WriteRequest {
+        verb: Some(Verb::RemoveService(RemoveService {
+            service: format!("{prefix}-absent"),
+        })),
+        ..WriteRequest::default()
+    };
+    let create = creation(format!("{prefix}-minority"));
+    let (mut reader, mut writer) = (manager.control(), manager.control());
+    // The removal goes first, so that it does not just wait behind an entry that cannot commit.
+    let mut remover = manager.control();
+    let (read, removal, write) = tokio::join!(
+        reader.list(timed(list)),
+        remover.write(timed(remove)),
+        async {
+            tokio::time::sleep(PROBE_TIMEOUT / 10).await;
+            writer.write(timed(create)).await
+        },
+    );
+    vec![
+        ("read", reaction(read.err())),
+        ("write", reaction(write.err())),
+        ("lookup", reaction(removal.err())),
+    ]
+}
+
+fn timed<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(PROBE_TIMEOUT);
+    request
+}
+
+fn reaction(failure: Option<Status>) -> Reaction {
+    match failure {
+        None => Reaction::Answered,
+        // Only the manager's own errors have details.
+        Some(status) if status.details().is_empty() => Reaction::Silent,
+        Some(status) => match Error::from(status).code() {
+            Code::Unavailable | Code::Timeout => Reaction::Refused,
+            _ => Reaction::Answered,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_managers_own_word_counts_as_a_refusal() {
+        let own = |error: Error| reaction(Some(error.into()));
+        assert_eq!(own(Error::unavailable("no quorum")), Reaction::Refused);
+        assert_eq!(own(Error::not_found("service", "web")), Reaction::Answered);
+        assert_eq!(reaction(None), Reaction::Answered);
+        assert_eq!(
+            reaction(Some(Status::cancelled("timeout"))),
+            Reaction::Silent
+        );
+    }
+}
