@@ -4,7 +4,7 @@
 //! Invariant: this module only connects the others, so that each decision has one place.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -345,9 +345,27 @@ impl Manager {
         self.consensus.leadership().borrow().is_self
     }
 
-    /// Returns every voter by its Raft id, and whether it can be reached.
+    /// Returns every voter by its Raft id, and whether it is healthy.
     pub fn voters(&self) -> std::collections::BTreeMap<u64, bool> {
         control::Members::voters(&self.consensus)
+    }
+
+    /// Returns the unhealthy managers by their Raft id, each with the reason.
+    pub fn problems(&self) -> std::collections::BTreeMap<u64, String> {
+        self.consensus.problems()
+    }
+
+    /// Waits until this manager's consensus has stopped because of a failure, such as a full disk,
+    /// and returns the reason. The caller then calls [`Manager::stop`], and [`Manager::start`] with
+    /// backoff until it succeeds. Never returns after an orderly stop. Cancel-safe.
+    pub async fn failed(&self) -> Error {
+        self.consensus.failed().await
+    }
+
+    /// Whether the disk of a manager's folder is full or read-only, so that a start that failed may
+    /// succeed later. Blocks.
+    pub fn lacks_space(dir: &Path) -> bool {
+        consensus::space_problem(dir).is_some()
     }
 
     /// Returns a state that includes all acknowledged writes (linearizable read).
@@ -406,6 +424,9 @@ impl Manager {
         if let Some(error) = self.consensus.fatal().borrow().as_ref() {
             info.warnings
                 .push(format!("this manager cannot write to its disk: {error}"));
+        } else if let Some(problem) = self.problems().get(&self.consensus.raft_id()) {
+            info.warnings
+                .push(format!("this manager is not healthy: {problem}"));
         }
     }
 

@@ -112,6 +112,8 @@ impl Config {
             // A leader without a quorum pauses its heartbeats now and then, so that followers that
             // still hear it can elect one that has a quorum.
             quorum_loss_probe_interval: Some(2 * max),
+            // A follower that lost entries gets them again; it abstains until then.
+            allow_log_reversion: Some(true),
             removed_leader_step_down: StepDownPolicy::After(2 * heartbeat),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(host::threshold(SNAPSHOT_ENTRIES)),
             max_in_snapshot_log_to_keep: host::threshold(KEPT_ENTRIES),

@@ -8,13 +8,16 @@ use std::time::Instant;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
-use skep_proto::v1::RaftLinkBeat;
+use skep_proto::v1::{RaftLinkBeat, RaftReport};
 use skep_proto::{Error, LEVEL, Result};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::abstain::Eligibility;
+use super::disk::Disk;
 use super::evidence::Evidence;
 use super::figures::Commits;
+use super::health::History;
 use super::network::Peers;
 use super::store::{Place, Published, WeakStore};
 use super::types::{Group, LogId, Member, Raft, RaftId, TypeConfig, Vote};
@@ -40,6 +43,13 @@ pub(super) struct Core {
     pub published: Arc<Published>,
     pub peers: Arc<Peers>,
     pub evidence: Arc<Evidence>,
+    pub eligibility: Arc<Eligibility>,
+    pub disk: Disk,
+    pub history: std::sync::Mutex<History>,
+    /// This manager's report, which its links carry.
+    pub report: watch::Sender<RaftReport>,
+    /// Last report of each other member; kept when its link ends.
+    pub reports: watch::Sender<BTreeMap<RaftId, RaftReport>>,
     pub leadership: watch::Sender<Leadership>,
     pub fatal: watch::Sender<Option<Error>>,
     /// Members of the Raft group as this manager knows them.
@@ -58,11 +68,12 @@ impl Core {
         self.raft.metrics()
     }
 
-    pub(super) fn beat(&self) -> RaftLinkBeat {
+    pub(super) fn beat(&self, report: Option<RaftReport>) -> RaftLinkBeat {
         RaftLinkBeat {
             raft_id: self.me.raft_id,
             boot: self.me.boot,
             level: LEVEL,
+            report,
         }
     }
 

@@ -53,8 +53,11 @@ pub(super) async fn publish(core: Arc<Core>, timers: Timers) {
             () = core.stop.cancelled() => break,
         }
     }
-    if let Err(fatal) = &figures.borrow_watched().running_state {
-        publish_fatal(&core, fatal);
+    match &figures.borrow_watched().running_state {
+        Err(fatal) => publish_fatal(&core, fatal),
+        // Raft has ended without a word.
+        Ok(()) if !core.stop.is_cancelled() => publish_fatal(&core, &Fatal::Panicked),
+        Ok(()) => {}
     }
     core.leadership.send_replace(Leadership::default());
 }
@@ -145,13 +148,14 @@ impl Core {
 fn publish_fatal(core: &Core, fatal: &Fatal<TypeConfig>) {
     let error = match fatal {
         Fatal::Stopped => return,
-        Fatal::Panicked => Error::internal("consensus failed on this manager; the others go on"),
+        Fatal::Panicked => Error::internal("consensus failed on this manager"),
         Fatal::StorageError(error) => Error::internal(format!(
-            "this manager cannot write {}: {error}; it takes part in no decisions any more, the others go on",
+            "this manager cannot write {}: {error}",
             core.place.dir().display()
         )),
     };
-    let error = error.hint("make room on the disk or repair it, then restart this daemon");
+    let error =
+        error.hint("make room on the disk or repair it; the manager then resumes by itself");
     core.fatal.send_if_modified(|old| {
         let first = old.is_none();
         if first {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::raft::VoteRequest;
 use skep_proto::v1::{
     RaftAddMemberRequest, RaftHelloRequest, RaftMember, RaftRemoveMemberRequest,
     RaftStepDownRequest,
@@ -16,13 +17,15 @@ use skep_proto::{Code, Error, Result};
 
 use super::core::{Core, stopped};
 use super::network::Lane;
-use super::types::{Group, LogId, Member, RaftId, TypeConfig};
+use super::types::{Group, LogId, Member, RaftId, TypeConfig, Vote};
 use crate::seam::Leader;
 
 /// Timeout for connecting back to a joining manager at its own address.
 const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before retrying a change that collided with another one or an election.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Timeout for storing the vote with which a leader resigns.
+const RESIGN_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum lag, in log entries, at which a learner is made a voter.
 const LAG_MAX: u64 = 100;
 
@@ -298,19 +301,20 @@ impl Core {
                     .hint("`skep swarm leave --force` ends the swarm"),
             );
         }
-        let reachable = stay.iter().filter(|id| self.reaches(**id)).count();
-        if reachable > stay.len() / 2 {
+        let problems = self.problems();
+        let healthy = stay.iter().filter(|id| !problems.contains_key(id)).count();
+        if healthy > stay.len() / 2 {
             return Ok(());
         }
         Err(Error::precondition(format!(
             "without this manager the swarm would lose its quorum: of the {} managers that stay, \
-             {reachable} can be reached",
+             {healthy} can be reached and are healthy",
             stay.len(),
         ))
-        .hint("bring the unreachable managers back, or promote others with `skep node promote`, and try again"))
+        .hint("bring the other managers back (`skep explain` says what is wrong with them), or promote others with `skep node promote`, and try again"))
     }
 
-    /// Transfers the leadership to the reachable voter with the longest log. Returns once this
+    /// Transfers the leadership to the healthy voter with the longest log. Returns once this
     /// manager has applied the successor's first entry, because the new majority may need its vote
     /// and disk until then; at once if this manager does not lead, or is alone.
     pub(super) async fn transfer_away(&self, deadline: Instant) -> Result<()> {
@@ -321,11 +325,11 @@ impl Core {
             return match self.group().await?.voter_ids().count() {
                 0 | 1 => Ok(()),
                 _ => Err(Error::precondition(
-                    "no other manager is reachable to take over the leadership",
+                    "no other manager is reachable and healthy to take over the leadership",
                 )),
             };
         };
-        let me = self.me.raft_id;
+        let (me, vote) = (self.me.raft_id, self.vote().await?);
         tracing::info!(successor, "transferring the leadership");
         self.raft
             .trigger()
@@ -340,6 +344,7 @@ impl Core {
                     .is_some_and(|leader| leader.raft_id != me)
         });
         let Some(now) = elsewhere.await else {
+            self.resign(vote).await?;
             return Err(Error::new(
                 Code::Timeout,
                 "the other managers did not take over in time",
@@ -358,13 +363,32 @@ impl Core {
         Ok(())
     }
 
+    /// Becomes a follower if this manager still leads with `vote`. Raft's leader stays idle after a
+    /// transfer until it hears of a newer term, which it never does if its port is closed.
+    async fn resign(&self, vote: Vote) -> Result<()> {
+        let (current, last) = self.vote_and_last().await?;
+        if current != vote {
+            return Ok(());
+        }
+        // No manager has the id 0, and this vote is below that for any candidate of the next term.
+        let mut request = VoteRequest::new(Vote::new(vote.leader_id.term + 1, 0), last);
+        request.leadership_transfer = true;
+        let voted = tokio::time::timeout(RESIGN_TIMEOUT, self.raft.vote(request)).await;
+        match voted {
+            Ok(Err(fatal)) => Err(stopped(&fatal)),
+            Ok(Ok(_)) | Err(_) => Ok(()),
+        }
+    }
+
     fn successor(&self) -> Option<RaftId> {
+        let problems = self.problems();
         let metrics = self.metrics().borrow_watched().clone();
         let voters: BTreeSet<RaftId> = metrics.membership_config.voter_ids().collect();
         metrics
             .replication?
             .into_iter()
-            .filter(|(id, _)| *id != self.me.raft_id && voters.contains(id) && self.reaches(*id))
+            .filter(|(id, _)| *id != self.me.raft_id && voters.contains(id))
+            .filter(|(id, _)| !problems.contains_key(id))
             .max_by_key(|(id, matched)| (*matched, *id))
             .map(|(id, _)| id)
     }

@@ -6,6 +6,9 @@
 //! - `pace`: a leader's heartbeats, and when Raft checks its clock.
 //! - `takeover`: replacing a dead leader without waiting for timeouts.
 //! - `members`: membership changes and leadership transfer.
+//! - `health`: which managers a quorum can count on; `disk`: the state of this one's disk;
+//!   `monitor`: exchanging both with the others, and the handover of an unhealthy leader.
+//! - `abstain`: no vote from a manager that lost acknowledged entries.
 //! - `figures`: metrics for monitoring.
 //! - `reads`: linearizable reads; `confirm`: the check that this manager still leads, which they
 //!   need.
@@ -13,14 +16,18 @@
 //! Invariant: transactions are opaque here, and no other module imports openraft or RocksDB, so
 //! that either side can change without the other.
 
+mod abstain;
 mod config;
 mod confirm;
 mod convert;
 mod core;
+mod disk;
 mod evidence;
 mod figures;
 mod follow;
+mod health;
 mod members;
+mod monitor;
 mod network;
 mod pace;
 mod reads;
@@ -33,7 +40,7 @@ mod types;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
@@ -45,7 +52,9 @@ use skep_proto::{Code, Error, Result, host};
 use tokio::sync::{broadcast, mpsc, watch};
 
 pub use config::{Config, Timers};
+pub(crate) use disk::space_problem;
 pub use figures::{CommitDurations, Figures};
+pub(crate) use health::{Problem, Problems};
 pub use members::MemberStatus;
 pub use network::RaftService;
 pub use types::{Member, PROPOSAL_BYTES_MAX, RaftId, TypeConfig};
@@ -58,6 +67,8 @@ use crate::state::{Applied, World};
 
 /// Maximum message size of the Raft service, bytes.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// Time that a failed manager gets to tell the others why.
+const LAST_REPORT: Duration = Duration::from_millis(50);
 
 /// Handle of this manager's consensus; clones share it. Consensus ends with
 /// [`Consensus::shutdown`], or abruptly when the last clone is dropped.
@@ -200,6 +211,16 @@ impl Consensus {
         self.core.member_statuses()
     }
 
+    /// Returns the unhealthy members, each with the reason.
+    pub(crate) fn problems(&self) -> Problems {
+        self.core.problems()
+    }
+
+    /// Returns the same after a test write to the disk of every member. Takes seconds if one hangs.
+    pub(crate) async fn probe(&self) -> Problems {
+        self.core.probe().await
+    }
+
     /// Adds a manager to the Raft group as a voter, through the leader, whichever manager that is.
     /// The new one must be started and serve at `member.addr`: the leader connects back to it,
     /// sends all missing data, and makes it a voter once it has caught up.
@@ -224,7 +245,7 @@ impl Consensus {
             .await?
     }
 
-    /// Transfers the leadership to the most caught-up other manager, if this one leads. Returns
+    /// Transfers the leadership to the most caught-up healthy manager, if this one leads. Returns
     /// once the other one leads. For an orderly shutdown, a demotion or a leave.
     pub async fn transfer_away(&self, deadline: Instant) -> Result<()> {
         let core = self.core.clone();
@@ -273,6 +294,16 @@ impl Consensus {
     /// failed. The error says what to do. The other managers continue.
     pub fn fatal(&self) -> watch::Receiver<Option<Error>> {
         self.core.fatal.subscribe()
+    }
+
+    /// Waits until [`Consensus::fatal`] has an error, and returns it.
+    pub(crate) async fn failed(&self) -> Error {
+        let mut fatal = self.fatal();
+        drop(fatal.wait_for(Option::is_some).await);
+        let error = fatal.borrow().clone();
+        let _ = tokio::time::timeout(LAST_REPORT, self.core.disk.probe()).await;
+        tokio::time::sleep(LAST_REPORT).await;
+        error.unwrap_or_else(|| stopped(&"shutting down"))
     }
 
     /// Stops consensus and closes the store. Transfer the leadership first; otherwise the others

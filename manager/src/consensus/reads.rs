@@ -81,7 +81,8 @@ pub(super) async fn serve(core: Arc<Core>, mut readers: mpsc::Receiver<Reader>) 
     }
 }
 
-async fn fresh(core: &Core, deadline: Instant) -> Result<Arc<World>> {
+/// Returns the state once it has everything that a quorum confirms as committed now.
+pub(super) async fn fresh(core: &Core, deadline: Instant) -> Result<Arc<World>> {
     let mut leadership = core.leadership.subscribe();
     loop {
         let asked = leadership.borrow_and_update().clone();
@@ -125,9 +126,11 @@ impl Core {
         let mut client = self
             .peers
             .client(leader.raft_id, &leader.addr, Lane::Control);
+        // The leader counts a caller that names itself towards its quorum.
+        let confirms = !self.eligibility.abstains();
         let question = RaftReadIndexRequest {
             to: leader.raft_id,
-            from: self.me.raft_id,
+            from: if confirms { self.me.raft_id } else { 0 },
             leader: Some(vote_out(&self.vote().await?)),
         };
         let answer = client.read_index(question).await.map_err(unreached)?;

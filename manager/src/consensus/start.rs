@@ -6,18 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use skep_proto::v1::RaftLinkBeat;
+use futures_util::FutureExt;
 use skep_proto::{Error, Result, host};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::abstain::Eligibility;
 use super::core::{Core, Me, stopped};
 use super::evidence::Evidence;
 use super::network::{Network, Peers, keep_links};
 use super::store::{self, Opened, Published};
 use super::types::{Member, Raft};
-use super::{Config, Consensus, follow, pace, reads, takeover};
+use super::{Config, Consensus, abstain, disk, follow, monitor, pace, reads, takeover};
 use crate::state::node::newer_term;
 
 /// Threads reserved for consensus.
@@ -87,20 +88,24 @@ pub(super) async fn start(config: Config) -> Result<Consensus> {
     let peers = Arc::new(Peers::new(config.credentials.clone(), threads.handle()));
     let timers = config.timers;
     let core = threads.run(assemble(config, peers, stop)).await??;
+    core.publish_report(core.assess());
     let (readers, waiting) = reads::queue();
     let handle = threads.handle();
     handle.spawn(follow::publish(core.clone(), timers));
     handle.spawn(pace::keep(core.clone(), timers.heartbeat));
     handle.spawn(takeover::watch(core.clone()));
     handle.spawn(reads::serve(core.clone(), waiting));
-    let beat: RaftLinkBeat = core.beat();
-    handle.spawn(keep_links(
-        beat,
-        core.members.subscribe(),
-        core.peers.clone(),
-        core.evidence.clone(),
-        core.stop.clone(),
-    ));
+    handle.spawn(keep_links(core.clone()));
+    let stop = &core.stop;
+    let tasks = [
+        abstain::recover(core.clone()).boxed(),
+        disk::watch(core.clone()).boxed(),
+        monitor::report(core.clone()).boxed(),
+        monitor::hand_over_if_unhealthy(core.clone()).boxed(),
+    ];
+    for task in tasks {
+        handle.spawn(stop.clone().run_until_cancelled_owned(task));
+    }
     Ok(Consensus {
         core,
         readers,
@@ -123,18 +128,14 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
         machine,
         lost_writes,
     } = opened;
-    if lost_writes {
-        tracing::warn!(
-            dir = %config.dir.display(),
-            "the Raft store has lost acknowledged writes: its write-ahead log was damaged"
-        );
-    }
     let (place, weak) = (store.place().clone(), store.weak());
     drop(store);
     let evidence = Arc::new(Evidence::default());
+    let eligibility = Arc::new(Eligibility::new(config.raft_id, lost_writes));
     let network = Network {
         peers: peers.clone(),
         evidence: evidence.clone(),
+        eligibility: eligibility.clone(),
         published: published.clone(),
     };
     let raft = Raft::new(config.raft_id, raft_config, network, log, machine)
@@ -155,6 +156,11 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
         published,
         peers,
         evidence,
+        eligibility,
+        disk: disk::Disk::default(),
+        history: std::sync::Mutex::default(),
+        report: watch::Sender::default(),
+        reports: watch::Sender::default(),
         leadership: watch::Sender::default(),
         fatal: watch::Sender::default(),
         members: watch::Sender::default(),

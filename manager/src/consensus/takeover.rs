@@ -74,7 +74,8 @@ async fn replace(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> boo
         return true;
     };
     let (me, leader) = (core.me.raft_id, vote.leader_id.node_id);
-    if current != vote || !group.voter_ids().any(|id| id == me) {
+    let is_eligible = group.voter_ids().any(|id| id == me) && core.eligibility.may_campaign();
+    if current != vote || !is_eligible {
         return true;
     }
     let started = Instant::now();

@@ -14,6 +14,7 @@ mod check;
 mod containers;
 mod feed;
 mod issue;
+mod managers;
 mod names;
 mod parts;
 mod past;

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::plan::Foresee;
 use super::reach::Reaching;
 use crate::audit::AuditLog;
-use crate::consensus::Consensus;
+use crate::consensus::{Consensus, Problem};
 use crate::seam::{Follow, Write};
 use crate::state::{Nanos, World};
 
@@ -29,7 +29,7 @@ pub struct Parts {
     pub follow: Arc<dyn Follow>,
     /// The write path to the world.
     pub write: Arc<dyn Write>,
-    /// Reachability of the Raft group's members.
+    /// Health of the Raft group's members.
     pub members: Arc<dyn Members>,
     /// Source of log lines.
     pub logs: Arc<dyn Logs>,
@@ -52,16 +52,29 @@ pub struct Parts {
     pub shutdown: CancellationToken,
 }
 
-/// Which members of the Raft group this manager can reach.
+/// Health of the Raft group's members. Only a healthy one counts as reachable.
 pub trait Members: Send + Sync + 'static {
     /// Returns every member of the Raft group, by Raft id.
     fn reachability(&self) -> BTreeMap<u64, Reachability>;
 
-    /// Returns every voter, by Raft id, and whether it can be reached.
+    /// Returns every voter, by Raft id, and whether it is healthy.
     fn voters(&self) -> BTreeMap<u64, bool> {
         let seen = self.reachability().into_iter();
         seen.map(|(id, reachability)| (id, reachability == Reachability::Reachable))
             .collect()
+    }
+
+    /// Returns the unhealthy members, by Raft id, each with the reason.
+    fn problems(&self) -> BTreeMap<u64, String> {
+        let seen = self.reachability().into_iter();
+        seen.filter(|(_, reachability)| *reachability != Reachability::Reachable)
+            .map(|(id, _)| (id, Problem::Unreachable.to_string()))
+            .collect()
+    }
+
+    /// Returns the same after a test write to the disk of every member.
+    fn probe(&self) -> BoxFuture<'_, BTreeMap<u64, String>> {
+        Box::pin(async { self.problems() })
     }
 }
 
@@ -104,24 +117,29 @@ pub trait EndManager: Send + Sync + 'static {
 
 impl Members for Consensus {
     fn reachability(&self) -> BTreeMap<u64, Reachability> {
-        self.members()
-            .into_iter()
-            .map(|member| {
-                let reachability = if member.reachable {
-                    Reachability::Reachable
-                } else {
-                    Reachability::Unreachable
-                };
-                (member.raft_id, reachability)
-            })
-            .collect()
+        let problems = self.problems();
+        let reachability = |id| match problems.contains_key(&id) {
+            true => (id, Reachability::Unreachable),
+            false => (id, Reachability::Reachable),
+        };
+        let members = self.members().into_iter();
+        members.map(|member| reachability(member.raft_id)).collect()
     }
 
     fn voters(&self) -> BTreeMap<u64, bool> {
+        let problems = self.problems();
         self.members()
             .into_iter()
             .filter(|member| member.voter)
-            .map(|member| (member.raft_id, member.reachable))
+            .map(|member| (member.raft_id, !problems.contains_key(&member.raft_id)))
             .collect()
+    }
+
+    fn problems(&self) -> BTreeMap<u64, String> {
+        Consensus::problems(self)
+    }
+
+    fn probe(&self) -> BoxFuture<'_, BTreeMap<u64, String>> {
+        Box::pin(Consensus::probe(self))
     }
 }

@@ -1,5 +1,5 @@
 //! Checks that a demotion does not cost the Raft group its quorum. Checked by the manager
-//! that receives the request, because reachability is not part of the world.
+//! that receives the request, because health is not part of the world.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use super::resolve;
 use crate::identity::wanted_role;
 use crate::state::World;
 
-/// Refuses to demote a manager if the remaining reachable voters would be fewer than a
-/// quorum. `voters`: each one's Raft id, and whether it can be reached.
+/// Refuses to demote a manager if the remaining healthy voters would be fewer than a
+/// quorum. `voters`: each one's Raft id, and whether it is healthy.
 pub(super) fn check_demotion(
     world: &World,
     verb: &UpdateNode,
@@ -33,15 +33,15 @@ pub(super) fn check_demotion(
         return Ok(());
     }
     let others = voters.iter().filter(|(id, _)| **id != manager.raft_id);
-    let reachable = others.filter(|(_, reachable)| **reachable).count();
+    let healthy = others.filter(|(_, healthy)| **healthy).count();
     let quorum = (voters.len() - 1) / 2 + 1;
-    if reachable >= quorum {
+    if healthy >= quorum {
         return Ok(());
     }
     let name = resolve::node_name(node);
     Err(Error::precondition(format!(
         "can't remove member from the raft: this would result in a loss of quorum \
-         (of the other {} managers {reachable} can be reached, {quorum} have to be)",
+         (of the other {} managers {healthy} can be reached and are healthy, {quorum} have to be)",
         voters.len() - 1
     ))
     .on(format!("node {name}"))

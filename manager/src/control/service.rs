@@ -39,7 +39,7 @@ use super::reach::{named, opened, running};
 use super::read::{self, View};
 use super::stream::{Ending, until};
 use super::watch::Watcher;
-use super::{backup, containers, reach, volumes};
+use super::{backup, containers, managers, reach, volumes};
 use crate::audit::{AuditLog, Filter};
 use crate::clock::now_ns;
 use crate::seam::Leadership;
@@ -334,6 +334,7 @@ impl Control for ControlService {
         };
         self.check_read(&call, &object)?;
         call.rights.hide(&mut object);
+        managers::annotate([&mut object], &*self.parts.members);
         Ok(Response::new(object))
     }
 
@@ -356,6 +357,7 @@ impl Control for ControlService {
         list.objects
             .iter_mut()
             .for_each(|object| call.rights.hide(object));
+        managers::annotate(&mut list.objects, &*self.parts.members);
         let bytes = list.encoded_len();
         if bytes > ANSWER_BYTES_MAX {
             return Err(too_long(list.objects.len(), bytes).into());

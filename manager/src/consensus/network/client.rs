@@ -26,6 +26,7 @@ use tonic::transport::Channel;
 
 use super::beats::Beats;
 use super::{Lane, Peers};
+use crate::consensus::abstain::Eligibility;
 use crate::consensus::convert::{
     append_out, appended_in, log_id_in, log_id_out, required_vote, vote_out,
 };
@@ -45,6 +46,7 @@ type RpcError = RPCError<TypeConfig>;
 pub(in crate::consensus) struct Network {
     pub(in crate::consensus) peers: Arc<Peers>,
     pub(in crate::consensus) evidence: Arc<Evidence>,
+    pub(in crate::consensus) eligibility: Arc<Eligibility>,
     pub(in crate::consensus) published: Arc<Published>,
 }
 
@@ -123,16 +125,31 @@ impl PeerClient {
             vote: Some(vote_out(&request.vote)),
             last: request.last_log_id.as_ref().map(log_id_out),
             leadership_transfer: request.leadership_transfer,
+            acknowledged: self.network.eligibility.acknowledged(self.target),
         }
     }
-}
 
-fn vote_in(response: &RaftVoteResponse) -> Result<VoteResponse<TypeConfig>, RpcError> {
-    Ok(VoteResponse {
-        vote: required_vote(response.vote.as_ref()).map_err(garbled)?,
-        vote_granted: response.granted,
-        last_log_id: response.last.as_ref().map(log_id_in),
-    })
+    /// Asks for a vote, unless this manager may not campaign. The answer may show that it has lost
+    /// entries, and then does not count.
+    async fn canvass(
+        &self,
+        request: &VoteRequest<TypeConfig>,
+        ask: impl Future<Output = Result<RaftVoteResponse, RpcError>>,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let eligibility = &self.network.eligibility;
+        if !eligibility.may_campaign() {
+            return Ok(VoteResponse::new(Vote::new(0, 0), None, false));
+        }
+        let response = ask.await?;
+        if let Some(acknowledged) = &response.acknowledged {
+            eligibility.compare(log_id_in(acknowledged), request.last_log_id);
+        }
+        Ok(VoteResponse {
+            vote: required_vote(response.vote.as_ref()).map_err(garbled)?,
+            vote_granted: response.granted && !eligibility.abstains(),
+            last_log_id: response.last.as_ref().map(log_id_in),
+        })
+    }
 }
 
 fn failed(status: Status) -> RpcError {
@@ -234,8 +251,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let message = self.vote_out(&request);
-        vote_in(&call(&option, self.client(Lane::Control).vote(message)).await?)
+        let (message, mut client) = (self.vote_out(&request), self.client(Lane::Control));
+        self.canvass(&request, call(&option, client.vote(message)))
+            .await
     }
 
     async fn pre_vote(
@@ -243,8 +261,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let message = self.vote_out(&request);
-        vote_in(&call(&option, self.client(Lane::Control).pre_vote(message)).await?)
+        let (message, mut client) = (self.vote_out(&request), self.client(Lane::Control));
+        self.canvass(&request, call(&option, client.pre_vote(message)))
+            .await
     }
 
     async fn full_snapshot(

@@ -1,7 +1,7 @@
 //! Detects dead processes over a permanently open stream to every other manager. When a process
 //! dies, its host's kernel closes the connections, so the stream's end reports the death within a
 //! round trip. A new connection attempt to the address then tells a dead process from a broken
-//! connection.
+//! connection. The stream also brings the other manager's health reports.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,13 +10,12 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 use skep_proto::host;
-use skep_proto::v1::{RaftHelloRequest, RaftLinkBeat};
-use tokio::sync::watch;
+use skep_proto::v1::RaftHelloRequest;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::{Lane, Peers};
-use crate::consensus::evidence::Evidence;
+use super::Lane;
+use crate::consensus::core::Core;
 use crate::consensus::types::{Member, RaftId};
 
 /// Timeout for opening a failure detection stream.
@@ -26,14 +25,9 @@ const KNOCK_TIMEOUT: Duration = Duration::from_millis(300);
 /// Backoff between connection attempts, ms. Short at first, because the process may be dying.
 const PAUSES_MS: [u64; 9] = [1, 2, 5, 10, 20, 50, 100, 200, 400];
 
-/// Keeps a failure detection stream to every other manager open until `stop`.
-pub(in crate::consensus) async fn keep_links(
-    me: RaftLinkBeat,
-    mut members: watch::Receiver<BTreeMap<RaftId, Member>>,
-    peers: Arc<Peers>,
-    evidence: Arc<Evidence>,
-    stop: CancellationToken,
-) {
+/// Keeps a failure detection stream to every other manager open until consensus stops.
+pub(in crate::consensus) async fn keep_links(core: Arc<Core>) {
+    let (mut members, stop) = (core.members.subscribe(), &core.stop);
     let mut kept: BTreeMap<RaftId, (Member, CancellationToken)> = BTreeMap::new();
     let mut tasks = JoinSet::new();
     loop {
@@ -42,23 +36,22 @@ pub(in crate::consensus) async fn keep_links(
             let keep = now.get(id) == Some(member);
             if !keep {
                 stop.cancel();
-                peers.forget(*id);
-                evidence.forget(*id);
+                core.peers.forget(*id);
+                core.evidence.forget(*id);
+                core.forget_report(*id);
             }
             keep
         });
         for (id, member) in now {
-            if id == me.raft_id || kept.contains_key(&id) {
+            if id == core.me.raft_id || kept.contains_key(&id) {
                 continue;
             }
             let stop = stop.child_token();
             kept.insert(id, (member.clone(), stop.clone()));
             let keeper = Keeper {
-                me,
+                core: core.clone(),
                 id,
                 addr: member.addr,
-                peers: peers.clone(),
-                evidence: evidence.clone(),
             };
             tasks.spawn(async move {
                 stop.run_until_cancelled(keeper.run()).await;
@@ -74,11 +67,9 @@ pub(in crate::consensus) async fn keep_links(
 }
 
 struct Keeper {
-    me: RaftLinkBeat,
+    core: Arc<Core>,
     id: RaftId,
     addr: String,
-    peers: Arc<Peers>,
-    evidence: Arc<Evidence>,
 }
 
 impl Keeper {
@@ -88,10 +79,10 @@ impl Keeper {
             // Warns only once, because another process at this address is likely to stay there.
             if self.hold(failures == 0).await {
                 failures = 0;
-                self.evidence.link_down(self.id);
+                self.core.evidence.link_down(self.id);
             }
             if self.nobody_listens().await {
-                self.evidence.refused(self.id);
+                self.core.evidence.refused(self.id);
             }
             let pause = PAUSES_MS.get(failures).or(PAUSES_MS.last());
             tokio::time::sleep(Duration::from_millis(pause.copied().unwrap_or(400))).await;
@@ -101,8 +92,8 @@ impl Keeper {
 
     /// Reads a failure detection stream to its end. Returns whether it could be opened.
     async fn hold(&self, is_news: bool) -> bool {
-        let mut client = self.peers.client(self.id, &self.addr, Lane::Control);
-        let hello = futures_util::stream::once(futures_util::future::ready(self.me))
+        let mut client = self.core.peers.client(self.id, &self.addr, Lane::Control);
+        let hello = futures_util::stream::once(futures_util::future::ready(self.core.beat(None)))
             .chain(futures_util::future::pending().into_stream());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
             let mut beats = client.link(hello).await?.into_inner();
@@ -111,8 +102,9 @@ impl Keeper {
         });
         let mut beats = match opened.await {
             Ok(Ok((beats, Some(first)))) if first.raft_id == self.id => {
-                self.evidence.knows(self.id, first.level);
-                self.evidence.link_up(self.id, first.boot);
+                self.core.evidence.knows(self.id, first.level);
+                self.core.receive_report(self.id, first.report).await;
+                self.core.evidence.link_up(self.id, first.boot);
                 tracing::debug!(raft_id = self.id, addr = self.addr, "link up");
                 beats
             }
@@ -145,7 +137,7 @@ impl Keeper {
         let until_it_ends = async {
             loop {
                 match beats.message().await {
-                    Ok(Some(_)) => {}
+                    Ok(Some(beat)) => self.core.receive_report(self.id, beat.report).await,
                     Ok(None) => break,
                     Err(error) => {
                         tracing::debug!(addr = self.addr, error = error.message(), "link lost");
@@ -161,7 +153,7 @@ impl Keeper {
     /// Opens the connection for log entries ahead of time, because a new leader is effective only
     /// once others have its first entry.
     async fn warm(&self) {
-        let mut client = self.peers.client(self.id, &self.addr, Lane::Log);
+        let mut client = self.core.peers.client(self.id, &self.addr, Lane::Log);
         let hello = tokio::time::timeout(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}));
         if let Ok(Err(error)) = hello.await {
             tracing::debug!(addr = self.addr, error = error.message(), "not warm");

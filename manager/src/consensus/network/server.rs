@@ -6,15 +6,17 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use openraft::errors::RaftError;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use skep_proto::transport::{Peer, caller};
 use skep_proto::v1::raft_server::Raft as RaftRpc;
 use skep_proto::v1::{
     RaftAddMemberRequest, RaftAppend, RaftAppended, RaftConfirmRequest, RaftConfirmResponse,
     RaftEvidenceRequest, RaftEvidenceResponse, RaftHelloRequest, RaftHelloResponse, RaftLinkBeat,
-    RaftMemberResponse, RaftReadIndexRequest, RaftReadIndexResponse, RaftRemoveMemberRequest,
-    RaftSnapshotResponse, RaftStepDownRequest, RaftStepDownResponse, RaftTransferRequest,
-    RaftTransferResponse, RaftVoteRequest, RaftVoteResponse, SnapshotChunk,
+    RaftMemberResponse, RaftProbeRequest, RaftProbeResponse, RaftReadIndexRequest,
+    RaftReadIndexResponse, RaftRemoveMemberRequest, RaftSnapshotResponse, RaftStepDownRequest,
+    RaftStepDownResponse, RaftTransferRequest, RaftTransferResponse, RaftVoteRequest,
+    RaftVoteResponse, SnapshotChunk,
 };
 use skep_proto::{Error, LEVEL, host};
 use tonic::{Request, Response, Status, Streaming};
@@ -23,6 +25,7 @@ use crate::consensus::convert::{
     append_in, appended_out, log_id_in, log_id_out, required_vote, vote_out,
 };
 use crate::consensus::core::Core;
+use crate::consensus::health::Problem;
 use crate::consensus::members::Change;
 use crate::consensus::store::{SNAPSHOT_BYTES_MAX, SealedWriter, SnapshotFile};
 use crate::consensus::types::{Member, RaftId, Snapshot, TypeConfig, Vote};
@@ -74,6 +77,37 @@ impl RaftService {
             _ => false,
         }
     }
+
+    /// Answers a request for a vote with `decision`, which is not awaited if this manager abstains.
+    async fn ballot(
+        &self,
+        request: &RaftVoteRequest,
+        decision: impl Future<Output = Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>>>,
+    ) -> Answer<RaftVoteResponse> {
+        let (core, eligibility) = (&self.0, &self.0.eligibility);
+        core.check_log(request.acknowledged.as_ref()).await?;
+        let response = if eligibility.abstains() {
+            let (vote, last) = core.vote_and_last().await?;
+            VoteResponse::new(vote, last, false)
+        } else {
+            decision.await.map_err(|e| stopped(&e))?
+        };
+        let candidate = request.vote.as_ref().map(|vote| vote.node);
+        Ok(Response::new(RaftVoteResponse {
+            vote: Some(vote_out(&response.vote)),
+            granted: response.vote_granted,
+            last: response.last_log_id.as_ref().map(log_id_out),
+            acknowledged: candidate.and_then(|id| eligibility.acknowledged(id)),
+        }))
+    }
+
+    /// Refuses a leader that this manager is known to have helped to replace.
+    fn check_leader(&self, leader: &Vote) -> Result<(), Status> {
+        match self.0.eligibility.is_deposed(leader) {
+            true => Err(Error::precondition("a newer leader has been elected").into()),
+            false => Ok(()),
+        }
+    }
 }
 
 fn vote_in(request: &RaftVoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
@@ -81,14 +115,6 @@ fn vote_in(request: &RaftVoteRequest) -> Result<VoteRequest<TypeConfig>, Status>
         required_vote(request.vote.as_ref())?,
         request.last.as_ref().map(log_id_in),
     ))
-}
-
-fn voted(response: &VoteResponse<TypeConfig>) -> Response<RaftVoteResponse> {
-    Response::new(RaftVoteResponse {
-        vote: Some(vote_out(&response.vote)),
-        granted: response.vote_granted,
-        last: response.last_log_id.as_ref().map(log_id_out),
-    })
 }
 
 fn stopped(error: &dyn std::fmt::Display) -> Status {
@@ -117,8 +143,10 @@ impl RaftRpc for RaftService {
                 service.check_target(message.to)?;
                 let world = service.0.published.world.load();
                 authorize_member(&world, &caller)?;
-                append_in(message)
-                    .map_err(|error| Status::from(Error::invalid("append", error.to_string())))
+                let request = append_in(message)
+                    .map_err(|error| Status::from(Error::invalid("append", error.to_string())))?;
+                service.check_leader(&request.vote)?;
+                Ok(request)
             })
             .scan((), move |(), request: Result<_, Status>| {
                 let request = request.map_err(|status| {
@@ -148,8 +176,7 @@ impl RaftRpc for RaftService {
         self.check_target(message.to)?;
         let mut vote = vote_in(&message)?;
         vote.leadership_transfer = self.excused(&message).await;
-        let response = self.0.raft.vote(vote).await.map_err(|e| stopped(&e))?;
-        Ok(voted(&response))
+        self.ballot(&message, self.0.raft.vote(vote)).await
     }
 
     async fn pre_vote(&self, request: Request<RaftVoteRequest>) -> Answer<RaftVoteResponse> {
@@ -157,8 +184,7 @@ impl RaftRpc for RaftService {
         let message = request.into_inner();
         self.check_target(message.to)?;
         let vote = vote_in(&message)?;
-        let response = self.0.raft.pre_vote(vote).await.map_err(|e| stopped(&e))?;
-        Ok(voted(&response))
+        self.ballot(&message, self.0.raft.pre_vote(vote)).await
     }
 
     async fn transfer_leader(
@@ -174,6 +200,10 @@ impl RaftRpc for RaftService {
             return Err(Error::permission("only the leader can transfer the leadership").into());
         }
         self.0.evidence.handed_over(vote);
+        if message.successor == self.0.me.raft_id && self.0.eligibility.abstains() {
+            let refused = Problem::LostWrites.to_string();
+            return Ok(Response::new(RaftTransferResponse { refused }));
+        }
         let last = message.last.as_ref().map(log_id_in);
         let request = TransferLeaderRequest::new(vote, message.successor, last);
         let answer = self.0.raft.handle_transfer_leader(request).await;
@@ -190,6 +220,7 @@ impl RaftRpc for RaftService {
     ) -> Answer<RaftSnapshotResponse> {
         self.manager(&request)?;
         let (vote, snapshot) = self.receive(request.into_inner()).await?;
+        self.check_leader(&vote)?;
         let installed = self.0.raft.install_full_snapshot(vote, snapshot).await;
         let installed = installed.map_err(|e| stopped(&e))?;
         Ok(Response::new(RaftSnapshotResponse {
@@ -203,7 +234,7 @@ impl RaftRpc for RaftService {
         self.check_target(message.to)?;
         let leader = required_vote(message.leader.as_ref())?.leader_id;
         Ok(Response::new(RaftConfirmResponse {
-            follows: self.0.vote().await?.leader_id == leader,
+            follows: self.0.vote().await?.leader_id == leader && !self.0.eligibility.abstains(),
         }))
     }
 
@@ -235,7 +266,8 @@ impl RaftRpc for RaftService {
         let gone = evidence.wait_gone(message.leader, EVIDENCE_PATIENCE).await;
         let (vote, last) = self.0.vote_and_last().await?;
         Ok(Response::new(RaftEvidenceResponse {
-            gone,
+            // A takeover must neither count on this manager nor wait for it.
+            gone: gone && !self.0.eligibility.abstains(),
             vote: Some(vote_out(&vote)),
             last: last.as_ref().map(log_id_out),
         }))
@@ -246,8 +278,16 @@ impl RaftRpc for RaftService {
         let mut theirs = request.into_inner();
         // Reads the other side's stream only to detect its end.
         let until_theirs_ends = async move { while let Ok(Some(_)) = theirs.message().await {} };
-        let ours = futures_util::stream::iter([Ok(self.0.beat())])
-            .chain(futures_util::stream::pending())
+        let mut reports = self.0.report.subscribe();
+        reports.mark_changed();
+        let reports = futures_util::stream::unfold(reports, |mut reports| async move {
+            reports.changed().await.ok()?;
+            let report = reports.borrow_and_update().clone();
+            Some((report, reports))
+        });
+        let core = self.0.clone();
+        let ours = reports
+            .map(move |report| Ok(core.beat(Some(report))))
             .take_until(until_theirs_ends)
             .take_until(self.0.stop.clone().cancelled_owned());
         Ok(Response::new(ours.boxed()))
@@ -260,6 +300,13 @@ impl RaftRpc for RaftService {
             node_id: self.0.me.node_id.clone(),
             level: LEVEL,
         }))
+    }
+
+    async fn probe(&self, request: Request<RaftProbeRequest>) -> Answer<RaftProbeResponse> {
+        self.manager(&request)?;
+        self.check_target(request.get_ref().to)?;
+        let problem = self.0.probe_here().await.unwrap_or_default();
+        Ok(Response::new(RaftProbeResponse { problem }))
     }
 
     async fn add_member(

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::Place;
+use super::{Place, Store};
 
 /// File with the sequence number and, as its checksum, the number's complement.
 const WATERMARK: &str = "watermark";
@@ -66,6 +66,19 @@ pub(super) fn has_lost_writes(dir: &Path) -> io::Result<bool> {
 pub(super) fn record_lost_writes(dir: &Path) -> io::Result<()> {
     open_or_create(&dir.join(LOST_WRITES))?.sync_all()?;
     File::open(dir)?.sync_all()
+}
+
+impl Store {
+    /// Durably records that acknowledged writes are missing. Blocks.
+    pub(in crate::consensus) fn record_lost_writes(&self) -> io::Result<()> {
+        record_lost_writes(self.place().dir())
+    }
+
+    /// Flushes the writes that make up for the lost ones, and then forgets the loss. Blocks.
+    pub(in crate::consensus) fn confirm_caught_up(&self) -> io::Result<()> {
+        self.flush()?;
+        self.place().clear_lost_writes()
+    }
 }
 
 impl Place {

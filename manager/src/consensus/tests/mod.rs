@@ -2,9 +2,11 @@
 //! Each manager has its own threads, and dropping one is as abrupt as killing a process: its Tokio
 //! tasks stop where they are and its connections are closed.
 
+mod abstain;
 mod beats;
 mod failover;
 mod group;
+mod health;
 mod restart;
 mod sealed;
 
@@ -79,6 +81,8 @@ struct Swarm {
     authority: Authority,
     disks: BTreeMap<RaftId, (TempDir, Member)>,
     alive: BTreeMap<RaftId, Manager>,
+    /// Addresses at which managers behind a proxy listen.
+    listen: BTreeMap<RaftId, String>,
     /// Every store that was ever opened.
     stores: Vec<Place>,
 }
@@ -111,6 +115,7 @@ impl Swarm {
             authority: Authority::new(),
             disks: BTreeMap::new(),
             alive: BTreeMap::new(),
+            listen: BTreeMap::new(),
             stores: Vec::new(),
         };
         swarm.start(1).await;
@@ -135,7 +140,8 @@ impl Swarm {
     /// Starts a manager on its disk; a new one gets a free port.
     async fn start_with(&mut self, id: RaftId, adjust: impl Fn(&mut Config)) {
         let known = self.disks.get(&id).map(|(_, member)| member.addr.clone());
-        let addr = known.unwrap_or_else(|| "127.0.0.1:0".into());
+        let addr = self.listen.get(&id).cloned().or(known);
+        let addr = addr.unwrap_or_else(|| "127.0.0.1:0".into());
         let listener = bind(&addr).await;
         let (disk, member) = self.disks.entry(id).or_insert_with(|| {
             let member = Member {
@@ -203,6 +209,22 @@ impl Swarm {
         }
     }
 
+    /// Waits until every running manager takes exactly `ids` for unhealthy, for a reason that
+    /// contains `why`.
+    async fn until_unhealthy(&self, ids: &[RaftId], why: &str) {
+        let deadline = by();
+        for (id, manager) in &self.alive {
+            loop {
+                let problems = manager.consensus.problems();
+                if problems.keys().eq(ids) && problems.values().all(|text| text.contains(why)) {
+                    break;
+                }
+                assert!(Instant::now() < deadline, "manager {id} says {problems:?}");
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        }
+    }
+
     /// Commits one more node through the leader; `true` when acknowledged.
     async fn try_write(&self, name: &str) -> bool {
         for manager in self.alive.values() {
@@ -231,6 +253,14 @@ impl Swarm {
                 assert!(world.node(name).is_some(), "{name} is lost on manager {id}");
             }
         }
+    }
+}
+
+async fn until(what: &str, is: impl Fn() -> bool) {
+    let deadline = by();
+    while !is() {
+        assert!(Instant::now() < deadline, "timed out until {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 

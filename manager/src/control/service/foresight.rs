@@ -13,10 +13,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{ControlService, PLANS_MAX};
 use crate::clock::now_ns;
+use crate::consensus::Problems;
 use crate::control::call::Call;
 use crate::control::plan::plan;
 use crate::control::prepare::{add_secrets, admit, prepare};
-use crate::control::{check, redact, survey, volumes};
+use crate::control::{check, managers, redact, survey, volumes};
 use crate::state::{Seed, World};
 
 /// Maximum writes in one check. A stack has one for each of its services, networks, secrets and
@@ -59,37 +60,47 @@ impl ControlService {
     ) -> Result<Explanation> {
         // Before taking a place, because without a leader this lasts until the deadline.
         let world = self.fresh(&call).await?;
-        let found = match reference.is_empty() {
+        let members = &self.parts.members;
+        let (found, unhealthy) = match reference.is_empty() {
             true => {
-                self.trials
-                    .problems(&self.parts, &world, call.deadline)
-                    .await
+                let trials = self.trials.problems(&self.parts, &world, call.deadline);
+                tokio::join!(trials, members.probe())
             }
-            false => Vec::new(),
+            false => (Vec::new(), members.problems()),
         };
         let place = place(&self.explanations, &call, "explanations").await?;
         let world = self.parts.follow.world();
         let service = self.clone();
-        let explain = move || service.explanation(&call, &world, &reference, found);
+        let explain = move || service.explanation(&call, &world, &reference, found, &unhealthy);
         run(place, "explanation", explain).await
     }
 
-    /// `found`: problems that the state does not show.
+    /// `found`: problems that the state does not show. `unhealthy`: managers, with the reason.
     fn explanation(
         &self,
         call: &Call,
         world: &World,
         reference: &str,
         found: Vec<Problem>,
+        unhealthy: &Problems,
     ) -> Result<Explanation> {
         let explain = |id: &str| (self.parts.explain)(world, id, now_ns());
         let mut explanation = match survey::subject(world, reference) {
-            Ok(id) => explain(&id)?,
+            Ok(id) => {
+                let mut explanation = explain(&id)?;
+                let node = world.node(&id);
+                explanation
+                    .problems
+                    .extend(node.and_then(|node| managers::problem(node, unhealthy)));
+                explanation
+            }
             Err(error) => explain(reference).map_err(|_| error)?,
         };
         explanation.problems.extend(found);
         if reference.is_empty() {
-            survey::conclude(&mut explanation, world, &self.parts.members.voters());
+            let voters = self.parts.members.voters().into_keys().collect();
+            managers::explain(&mut explanation, world, &voters, unhealthy);
+            survey::conclude(&mut explanation);
         }
         let view = self.view();
         explanation

@@ -1,0 +1,212 @@
+//! Keeps a manager that lost acknowledged entries out of elections until it has caught up. Its vote
+//! could otherwise elect a leader that lacks committed entries.
+//!
+//! The store detects a log that lost its tail. An old copy of a whole disk is consistent in itself,
+//! so only the other managers can tell: they remember how far each log has reached, and say so on
+//! their links and in every request for a vote and its answer. No election waits for anything.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use skep_proto::v1::RaftLogId;
+use skep_proto::{Result, host};
+use tokio::sync::watch;
+
+use super::convert::{log_id_in, log_id_out};
+use super::core::{Core, stopped};
+use super::reads;
+use super::store::Store;
+use super::types::{LogId, RaftId, Vote};
+
+/// Timeout of one attempt to catch up with the leader's commit index.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause between two attempts.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Decides whether this manager may vote and campaign.
+#[derive(Debug)]
+pub(super) struct Eligibility {
+    me: RaftId,
+    /// Highest committed entry that each member is known to have had on its disk. Only in memory.
+    acknowledged: Mutex<BTreeMap<RaftId, LogId>>,
+    abstains: watch::Sender<bool>,
+    /// Whether a quorum of the other managers cannot connect to this one.
+    unreachable: AtomicBool,
+}
+
+impl Eligibility {
+    pub(super) fn new(me: RaftId, lost_writes: bool) -> Self {
+        Self {
+            me,
+            acknowledged: Mutex::default(),
+            abstains: watch::Sender::new(lost_writes),
+            unreachable: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether this manager has lost acknowledged writes and not caught up yet.
+    pub(super) fn abstains(&self) -> bool {
+        *self.abstains.borrow()
+    }
+
+    pub(super) fn watch(&self) -> watch::Receiver<bool> {
+        self.abstains.subscribe()
+    }
+
+    pub(super) fn may_campaign(&self) -> bool {
+        !self.abstains() && !self.unreachable.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_unreachable(&self, unreachable: bool) {
+        self.unreachable.store(unreachable, Ordering::Relaxed);
+    }
+
+    /// Returns the highest committed entry that a member is known to have had.
+    pub(super) fn acknowledged(&self, id: RaftId) -> Option<RaftLogId> {
+        self.positions().get(&id).map(log_id_out)
+    }
+
+    /// Returns the same for all members, and forgets former ones.
+    pub(super) fn all_acknowledged(
+        &self,
+        is_member: impl Fn(&RaftId) -> bool,
+    ) -> BTreeMap<RaftId, RaftLogId> {
+        let mut positions = self.positions();
+        positions.retain(|id, _| *id == self.me || is_member(id));
+        let all = positions.iter();
+        all.map(|(id, at)| (*id, log_id_out(at))).collect()
+    }
+
+    /// Records that a member had the committed entry `at` on its disk.
+    pub(super) fn record(&self, id: RaftId, at: LogId) {
+        let mut positions = self.positions();
+        let known = positions.entry(id).or_insert(at);
+        *known = at.max(*known);
+    }
+
+    /// Abstains if this manager's log ends at `last`, before an entry that it has `acknowledged`.
+    pub(super) fn compare(&self, acknowledged: LogId, last: Option<LogId>) {
+        self.record(self.me, acknowledged);
+        if Some(acknowledged) > last {
+            self.abstains
+                .send_if_modified(|abstains| !std::mem::replace(abstains, true));
+        }
+    }
+
+    /// Whether `leader` is older than the lost entries. This manager has then forgotten the vote
+    /// that deposed it.
+    pub(super) fn is_deposed(&self, leader: &Vote) -> bool {
+        let lost = self.own_position();
+        self.abstains() && lost.is_some_and(|lost| leader.leader_id < lost.leader_id)
+    }
+
+    fn own_position(&self) -> Option<LogId> {
+        self.positions().get(&self.me).copied()
+    }
+
+    fn positions(&self) -> MutexGuard<'_, BTreeMap<RaftId, LogId>> {
+        self.acknowledged
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Core {
+    /// Compares the log with the entry that another manager knows this one to have had.
+    pub(super) async fn check_log(&self, acknowledged: Option<&RaftLogId>) -> Result<()> {
+        let applied = *self.published.reached.borrow();
+        let Some(at) = acknowledged.map(log_id_in).filter(|at| Some(*at) > applied) else {
+            return Ok(());
+        };
+        // A sole voter has nobody to catch up with. The caller is one that a forced new cluster
+        // has dropped.
+        if !self.group().await?.voter_ids().eq([self.me.raft_id]) {
+            self.eligibility.compare(at, self.vote_and_last().await?.1);
+        }
+        Ok(())
+    }
+
+    /// Waits until this manager has everything that is committed now.
+    async fn catch_up(&self) {
+        loop {
+            let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+            if self.leadership.borrow().leader.is_none() {
+                self.led(deadline, |now| now.leader.is_some()).await;
+            } else if reads::fresh(self, deadline).await.is_ok()
+                && *self.published.reached.borrow() >= self.eligibility.own_position()
+            {
+                return;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Runs `work` on the store, and repeats it until it succeeds.
+    async fn persist(&self, work: fn(&Store) -> std::io::Result<()>) {
+        let mut is_first = true;
+        while let Some(store) = self.store.upgrade() {
+            let error = match host::spawn_blocking(move || work(&store)).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error.to_string(),
+                Err(error) => stopped(&error).message,
+            };
+            if std::mem::take(&mut is_first) {
+                tracing::warn!(error, "cannot store whether this manager may vote yet");
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Stores each abstention, so that it outlasts a restart, and ends it once this manager has caught
+/// up.
+pub(super) async fn recover(core: Arc<Core>) {
+    let mut abstains = core.eligibility.watch();
+    while abstains.wait_for(|abstains| *abstains).await.is_ok() {
+        tracing::warn!(
+            "this manager has lost writes that it acknowledged, as after a damaged log or a \
+             restored disk: it does not vote until it has caught up with the leader"
+        );
+        core.persist(Store::record_lost_writes).await;
+        core.catch_up().await;
+        core.persist(Store::confirm_caught_up).await;
+        core.eligibility.abstains.send_replace(false);
+        tracing::info!("this manager has caught up and votes again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::vote::RaftLeaderId;
+
+    use super::*;
+    use crate::consensus::types::LeaderId;
+
+    fn entry(term: u64, index: u64) -> LogId {
+        LogId::new(LeaderId::new(term, 1), index)
+    }
+
+    #[test]
+    fn only_a_log_that_ends_before_an_acknowledged_entry_abstains() {
+        let eligibility = Eligibility::new(2, false);
+        eligibility.compare(entry(3, 10), Some(entry(3, 10)));
+        assert!(eligibility.may_campaign());
+        assert!(!eligibility.is_deposed(&Vote::new_committed(2, 1)));
+        // A longer log of an older term lacks the entry too.
+        eligibility.compare(entry(3, 10), Some(entry(2, 50)));
+        assert!(eligibility.abstains() && !eligibility.may_campaign());
+        assert!(eligibility.is_deposed(&Vote::new_committed(2, 1)));
+        assert!(!eligibility.is_deposed(&Vote::new_committed(3, 1)));
+    }
+
+    #[test]
+    fn positions_only_rise_and_go_with_their_member() {
+        let eligibility = Eligibility::new(2, false);
+        eligibility.record(3, entry(3, 10));
+        eligibility.record(3, entry(3, 4));
+        assert_eq!(eligibility.acknowledged(3).map(|at| at.index), Some(10));
+        assert!(eligibility.all_acknowledged(|id| *id != 3).is_empty());
+    }
+}

@@ -1,0 +1,175 @@
+//! Exchanges health reports with the other managers, and acts on them: an unhealthy leader hands
+//! over. Reports travel on the links, and only when they change.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use skep_proto::v1::{RaftProbeRequest, RaftReport};
+use tonic::Code;
+
+use super::convert::log_id_in;
+use super::core::{Core, is_quorum};
+use super::health::{Assessment, Problem, Problems, STALL, matched};
+use super::network::Lane;
+use super::types::{Member, RaftId};
+
+/// Interval between a leader's assessments.
+const ASSESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The same on any manager, while a problem may appear or end without an event.
+const UNSETTLED_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout for the handover of an unhealthy leader.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause after a handover before this manager considers another one.
+const HANDOVER_PAUSE: Duration = Duration::from_secs(5);
+/// Timeout for another manager's probe; longer than it waits for its own disk.
+const PROBE_TIMEOUT: Duration = STALL.saturating_add(Duration::from_millis(500));
+
+/// Keeps this manager's report current.
+pub(super) async fn report(core: Arc<Core>) {
+    let mut seen = core.evidence.watch();
+    let mut reports = core.reports.subscribe();
+    let mut leadership = core.leadership.subscribe();
+    let mut members = core.members.subscribe();
+    let mut disk = core.disk.problem.subscribe();
+    let mut fatal = core.fatal.subscribe();
+    let mut abstains = core.eligibility.watch();
+    loop {
+        let assessment = core.assess();
+        let is_timed = assessment.is_unsettled || assessment.leads_in.is_some();
+        let pause = match assessment.is_unsettled {
+            true => UNSETTLED_INTERVAL,
+            false => ASSESS_INTERVAL,
+        };
+        core.publish_report(assessment);
+        // None of these channels closes, because `core` has their senders.
+        tokio::select! {
+            _ = seen.changed() => {}
+            _ = reports.changed() => {}
+            _ = leadership.changed() => {}
+            _ = members.changed() => {}
+            _ = disk.changed() => {}
+            _ = fatal.changed() => {}
+            _ = abstains.changed() => {}
+            () = tokio::time::sleep(pause), if is_timed => {}
+        }
+    }
+}
+
+/// Transfers the leadership whenever this manager leads, is unhealthy, and the healthy others are
+/// a quorum.
+pub(super) async fn hand_over_if_unhealthy(core: Arc<Core>) {
+    let me = core.me.raft_id;
+    let mut own = core.report.subscribe();
+    while own.changed().await.is_ok() {
+        let problems = own.borrow_and_update().problems.clone();
+        let Some(problem) = problems.get(&me) else {
+            continue;
+        };
+        let group = core.metrics().borrow_watched().membership_config.clone();
+        if !is_quorum(group.membership(), |id| !problems.contains_key(&id)) {
+            continue;
+        }
+        tracing::warn!(problem, "this leader is not healthy: handing over");
+        if let Err(error) = core.transfer_away(Instant::now() + HANDOVER_TIMEOUT).await {
+            tracing::info!(%error, "the handover was not confirmed");
+        }
+        tokio::time::sleep(HANDOVER_PAUSE).await;
+        own.mark_changed();
+    }
+}
+
+impl Core {
+    /// Updates the report that the links carry.
+    pub(super) fn publish_report(&self, assessment: Assessment) {
+        self.eligibility.set_unreachable(assessment.is_unreachable);
+        let metrics = self.metrics().borrow_watched().clone();
+        let group = metrics.membership_config.membership();
+        let members = || group.nodes().map(|(id, _)| *id);
+        for id in members() {
+            if let Some(at) = matched(&metrics, id).min(metrics.cluster_committed) {
+                self.eligibility.record(id, at);
+            }
+        }
+        let is_member = |id: &RaftId| group.get_node(id).is_some();
+        let own_problem = self.own_problem().map(|problem| problem.to_string());
+        let mut new = RaftReport {
+            problem: own_problem.unwrap_or_default(),
+            linked: members().filter(|id| self.evidence.is_up(*id)).collect(),
+            acknowledged: self.eligibility.all_acknowledged(is_member),
+            ..RaftReport::default()
+        };
+        if let Some(term) = assessment.leads_in {
+            (new.term, new.problems) = (term, assessment.problems);
+        }
+        self.report.send_if_modified(|old| {
+            // A follower passes the positions on when a link opens, but does not echo the leader.
+            if assessment.leads_in.is_none() {
+                old.acknowledged.clone_from(&new.acknowledged);
+            }
+            let differs = *old != new;
+            *old = new;
+            differs
+        });
+    }
+
+    /// Takes in the report on a manager's link; `None` from a version that sends none.
+    pub(super) async fn receive_report(&self, from: RaftId, report: Option<RaftReport>) {
+        let Some(mut report) = report else {
+            self.forget_report(from);
+            return;
+        };
+        let mut acknowledged = std::mem::take(&mut report.acknowledged);
+        let own = acknowledged.remove(&self.me.raft_id);
+        for (id, at) in &acknowledged {
+            self.eligibility.record(*id, log_id_in(at));
+        }
+        self.reports.send_modify(|reports| {
+            reports.insert(from, report);
+        });
+        // Fails only if consensus has stopped, and then nothing votes.
+        let _ = self.check_log(own.as_ref()).await;
+    }
+
+    pub(super) fn forget_report(&self, id: RaftId) {
+        self.reports
+            .send_if_modified(|reports| reports.remove(&id).is_some());
+    }
+
+    /// Returns the unhealthy members after a test write on all others, because a disk that hangs or
+    /// fails goes unnoticed while the swarm is idle.
+    pub(super) async fn probe(&self) -> Problems {
+        let known = self.problems();
+        let members = self.members.borrow().clone();
+        let untested = members.iter().filter(|(id, _)| !known.contains_key(*id));
+        let probes = untested
+            .map(|(id, member)| async move { Some((*id, self.probe_member(*id, member).await?)) });
+        let found = join_all(probes).await;
+        let mut problems = self.problems();
+        problems.extend(found.into_iter().flatten());
+        problems
+    }
+
+    /// Returns this manager's own problem after a test write.
+    pub(super) async fn probe_here(&self) -> Option<String> {
+        self.disk.probe().await;
+        self.own_problem().map(|problem| problem.to_string())
+    }
+
+    async fn probe_member(&self, id: RaftId, member: &Member) -> Option<String> {
+        if id == self.me.raft_id {
+            return self.probe_here().await;
+        }
+        let mut client = self.peers.client(id, &member.addr, Lane::Control);
+        let answer = client.probe(RaftProbeRequest { to: id });
+        match tokio::time::timeout(PROBE_TIMEOUT, answer).await {
+            Ok(Ok(answer)) if answer.get_ref().problem.is_empty() => None,
+            Ok(Ok(answer)) => Some(answer.into_inner().problem),
+            // An older version answers, and only the leader's view tells more about it.
+            Ok(Err(status)) if status.code() == Code::Unimplemented => None,
+            Ok(Err(_)) => Some(Problem::Unreachable.to_string()),
+            Err(_) => Some(Problem::Silent.to_string()),
+        }
+    }
+}
