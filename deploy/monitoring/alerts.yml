@@ -17,7 +17,21 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Only {{ $value }} managers are reachable, and the loss of one more stops all changes.
+          summary: Only {{ $value }} managers are healthy, and the loss of one more stops all changes.
+      - alert: SkepManagerUnhealthy
+        expr: max by (node_name, problem) (skep_raft_manager_healthy) == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Manager {{ $labels.node_name }} is not healthy: {{ $labels.problem }}."
+      - alert: SkepManagerFailed
+        expr: skep_manager_failed == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The manager on {{ $labels.instance }} has stopped. `skep info` there says why.
       - alert: SkepNodeNotReady
         expr: skep_node_ready{availability="active"} == 0
         for: 2m

@@ -1,5 +1,6 @@
-//! A running node: its worker, its manager if it has one, certificate renewal, and promotion and
-//! demotion.
+//! A running node: its worker, its manager if it has one, and certificate renewal.
+
+mod role;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use skep_manager::keys::ManagerKeys;
-use skep_manager::manager::{self, Manager};
+use skep_manager::manager::Manager;
 use skep_proto::seal::Key;
 use skep_proto::transport::{Credentials, PeerRole};
 use skep_proto::v1::{
@@ -19,9 +20,11 @@ use skep_worker::{Loads, Worker, WorkerConfig};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use self::role::{follow_roles, open_manager};
 use super::files::NodeFile;
+use super::local::not_a_manager;
 use super::node::{Host, new_raft_id};
-use super::{addr, backups, clock, cut, renewal};
+use super::{addr, clock, renewal};
 
 /// Longest wait for a leadership transfer before the manager stops anyway.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,8 +34,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for this manager to enter the Raft group.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Interval between checks of this node's role.
-const ROLE_LOOK: Duration = Duration::from_secs(2);
 /// Retry interval after a failed change of role.
 const ROLE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -57,6 +58,10 @@ pub(super) struct Active {
     description: watch::Receiver<NodeDescription>,
     renewal: Renewer,
     manager: Arc<Mutex<Option<Arc<Manager>>>>,
+    /// Reason why this node has no manager at the moment although it is one.
+    failure: Mutex<Option<Error>>,
+    /// Held while a failed manager is stopped or started again.
+    restarting: tokio::sync::Mutex<()>,
     /// Cancels the Tokio tasks that follow the node's role and the leader's notices.
     token: CancellationToken,
 }
@@ -74,11 +79,22 @@ impl Active {
         if let Some(warning) = clock::warning(&credentials) {
             tracing::warn!("{warning}");
         }
-        let mut manager = None;
+        let (mut manager, mut failure) = (None, None);
         if credentials.peer().role == PeerRole::Manager {
             let raft_id = *node.raft_id.get_or_insert_with(new_raft_id);
-            let started =
-                open_manager(&host, &node, raft_id, &credentials, force_new_cluster).await?;
+            // Only a node that is saved as a member can wait for space; others are being set up.
+            let resumes = !force_new_cluster
+                && matches!(host.data().node(), Ok(Some(saved)) if saved.raft_member);
+            match open_manager(&host, &node, raft_id, &credentials, force_new_cluster).await {
+                Ok(started) => manager = Some(started),
+                Err(error) if resumes && Manager::lacks_space(&host.data().raft()) => {
+                    tracing::error!(%error, "this node's manager cannot start yet; its tasks go on");
+                    failure = Some(error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if let Some(started) = &manager {
             let entered = match &found {
                 Some(request) => {
                     started
@@ -102,8 +118,8 @@ impl Active {
                 node.raft_member = true;
                 host.data().set_node(&node)?;
             }
-            manager = Some(started);
         }
+        let is_manager = manager.is_some() || failure.is_some();
         let mut config = WorkerConfig::new(
             host.data().worker(),
             host.settings().hostname.clone(),
@@ -111,7 +127,7 @@ impl Active {
             credentials.clone(),
             with_own(
                 node.managers.clone(),
-                manager.as_ref().map(|_| node.advertise_addr.clone()),
+                is_manager.then(|| node.advertise_addr.clone()),
             ),
         );
         config.files_dir = host.settings().files_dir();
@@ -156,6 +172,8 @@ impl Active {
             worker: Mutex::new(Some(worker)),
             renewal,
             manager,
+            failure: Mutex::new(failure),
+            restarting: tokio::sync::Mutex::new(()),
             token,
         });
         active.follow_node_key()?;
@@ -172,6 +190,33 @@ impl Active {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
+    }
+
+    /// Returns this node's manager, or an error with the reason why it has none.
+    pub fn serving(&self) -> Result<Arc<Manager>> {
+        self.manager()
+            .ok_or_else(|| self.failure().unwrap_or_else(|| not_a_manager(true)))
+    }
+
+    /// Returns why this node's manager is stopped, if it has failed.
+    pub fn failure(&self) -> Option<Error> {
+        let failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let error = failure.as_ref()?;
+        Some(
+            Error::unavailable(format!("this node's manager has stopped: {error}")).hint(format!(
+                "it is started again every few seconds, and the tasks here go on; {}",
+                error.hint
+            )),
+        )
+    }
+
+    fn set_failure(&self, error: Option<Error>) {
+        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = error;
+    }
+
+    /// Whether this node has a manager, running or failed.
+    fn is_manager(&self) -> bool {
+        self.manager().is_some() || self.failure().is_some()
     }
 
     /// Returns the load of this host and its tasks; `None` unless the worker runs.
@@ -244,6 +289,8 @@ impl Active {
             .extend(renewal::warning(&self.credentials, &self.renewal));
         if let Some(manager) = self.manager() {
             manager.describe(info);
+        } else if let Some(error) = self.failure() {
+            info.warnings.push(format!("{error} ({})", error.hint));
         }
     }
 
@@ -260,7 +307,7 @@ impl Active {
     pub async fn stop(&self) {
         self.token.cancel();
         let manager = async {
-            if let Some(manager) = self.take_manager() {
+            if let Some(manager) = self.retire_manager().await {
                 manager.hand_over(Instant::now() + HAND_OVER_TIMEOUT).await;
                 manager.stop().await;
             }
@@ -281,11 +328,16 @@ impl Active {
     pub async fn leave(&self, force: bool) -> Result<()> {
         if let Some(manager) = self.manager() {
             manager.leave(force, Instant::now() + JOIN_TIMEOUT).await?;
+        } else if let Some(error) = self.failure().filter(|_| !force) {
+            return Err(Error::precondition(error.message).hint(
+                "demote this node first (skep node demote), or use --force: the swarm's state on \
+                 this node is then lost",
+            ));
         }
         self.token.cancel();
         // Ends the tasks first, because the session that reports their end needs a manager.
         self.end_tasks().await;
-        if let Some(manager) = self.take_manager() {
+        if let Some(manager) = self.retire_manager().await {
             manager.stop().await;
         }
         Ok(())
@@ -305,6 +357,13 @@ impl Active {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take()
+    }
+
+    /// Takes the manager for good; a failed one is not started again.
+    async fn retire_manager(&self) -> Option<Arc<Manager>> {
+        self.token.cancel();
+        let _restarting = self.restarting.lock().await;
+        self.take_manager()
     }
 
     fn take_manager(&self) -> Option<Arc<Manager>> {
@@ -339,67 +398,9 @@ impl Active {
         self.remember(|node| node.advertise_addr = addr)
     }
 
-    /// Promotes or demotes this node to match the role in its certificate. A manager that the Raft
-    /// group has removed rejoins.
-    async fn become_role(self: &Arc<Self>, role: Role) -> Result<()> {
-        match (role, self.manager()) {
-            (Role::Manager, None) => self.promote().await,
-            (Role::Worker, Some(_)) => self.demote().await,
-            (Role::Manager, Some(manager)) => {
-                if !self.is_let_go(&manager).await {
-                    return Ok(());
-                }
-                tracing::info!("the Raft group has removed this manager: joining it again");
-                drop(manager);
-                self.demote().await?;
-                self.promote().await
-            }
-            (Role::Worker, None) => Ok(()),
-        }
-    }
-
-    /// Whether the Raft group has removed this node's manager although its role is still manager.
-    async fn is_let_go(&self, manager: &Manager) -> bool {
-        let managers = self.managers.borrow().clone();
-        let own = self.file().node_id;
-        // Asks the managers only if the last leader's list lacks this node.
-        if managers.is_empty() || managers.iter().any(|m| m.node_id == own) {
-            return false;
-        }
-        match manager.is_let_go(&peers(&managers)).await {
-            Ok(let_go) => let_go,
-            Err(error) => {
-                tracing::debug!(%error, "cannot ask whether this node is still in the Raft group");
-                false
-            }
-        }
-    }
-
-    async fn promote(self: &Arc<Self>) -> Result<()> {
-        let raft_id = new_raft_id();
-        self.remember(|node| {
-            node.raft_id = Some(raft_id);
-            node.raft_member = false;
-        })?;
-        let node = self.file();
-        remove_raft(&self.host)?;
-        self.host.keys().remove(self.host.data())?;
-        let manager = open_manager(&self.host, &node, raft_id, &self.credentials, false).await?;
-        let known: Vec<String> = peers(&self.managers.borrow());
-        if let Err(error) = manager.join(&known, Instant::now() + JOIN_TIMEOUT).await {
-            manager.stop().await;
-            return Err(error);
-        }
-        self.remember(|node| node.raft_member = true)?;
-        self.set_manager(Some(manager));
-        self.follow_node_key()?;
-        tracing::info!("this node is a manager now");
-        Ok(())
-    }
-
     /// Keeps this node's private key encrypted on disk while autolock is enabled.
     fn follow_node_key(self: &Arc<Self>) -> Result<()> {
-        if self.manager().is_some() {
+        if self.is_manager() {
             let keys = self.host.keys().open(self.host.data())?;
             tokio::spawn(wrap_node_key(
                 self.clone(),
@@ -408,49 +409,6 @@ impl Active {
             ));
         }
         Ok(())
-    }
-
-    async fn demote(&self) -> Result<()> {
-        // Decrypts the private key first, because its wrapping key is removed with the manager.
-        self.host.keeper().wrap_with(None)?;
-        if let Some(manager) = self.take_manager() {
-            manager.hand_over(Instant::now() + HAND_OVER_TIMEOUT).await;
-            manager.stop().await;
-        }
-        // Decrypts the key again, because `wrap_node_key` may have encrypted it in the meantime.
-        self.host.keeper().wrap_with(None)?;
-        self.remember(|node| {
-            node.raft_id = None;
-            node.raft_member = false;
-        })?;
-        remove_raft(&self.host)?;
-        self.host.keys().remove(self.host.data())?;
-        tracing::info!("this node is a worker now");
-        Ok(())
-    }
-}
-
-/// Reconciles the node with its certificate's role on each change, and periodically, because a
-/// demotion that is reverted at once does not change the certificate.
-async fn follow_roles(active: Arc<Active>) {
-    let mut role = active.renewal.role();
-    loop {
-        let wanted = *role.borrow_and_update();
-        if let Err(error) = active.follow_addr() {
-            tracing::warn!(%error, "cannot save this manager's new address yet");
-        }
-        if let Err(error) = active.become_role(wanted).await {
-            tracing::warn!(%error, ?wanted, "cannot change this node's role yet; trying again");
-            tokio::select! {
-                () = active.token.cancelled() => return,
-                () = tokio::time::sleep(ROLE_PAUSE) => continue,
-            }
-        }
-        tokio::select! {
-            () = active.token.cancelled() => return,
-            changed = role.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(ROLE_LOOK) => {}
-        }
     }
 }
 
@@ -465,7 +423,7 @@ async fn wrap_node_key(
         let wrap = wanted.borrow_and_update().clone();
         let (host, keys) = (active.clone(), keys.clone());
         let wrapped = tokio::task::spawn_blocking(move || -> Result<bool> {
-            let (Some(keys), Some(_)) = (keys.upgrade(), host.manager()) else {
+            let (Some(keys), true) = (keys.upgrade(), host.is_manager()) else {
                 return Ok(false);
             };
             let lay_open = host.host.keeper().wrap_with(wrap.as_ref())?;
@@ -520,60 +478,19 @@ async fn follow_notices(active: Arc<Active>, mut notices: mpsc::Receiver<Notice>
                     "{what}; skep swarm leave --force makes it forget, then it can join again"
                 ));
                 active.end_tasks().await;
-                if let Some(manager) = active.take_manager() {
+                if let Some(manager) = active.retire_manager().await {
                     manager.stop().await;
                 }
-                active.token.cancel();
                 return;
             }
         }
     }
 }
 
-async fn open_manager(
-    host: &Arc<Host>,
-    node: &NodeFile,
-    raft_id: u64,
-    credentials: &Credentials,
-    force_new_cluster: bool,
-) -> Result<Arc<Manager>> {
-    let listen = node.listen_addr.parse().map_err(|_| {
-        Error::precondition(format!("{} is no address to listen on", node.listen_addr))
-    })?;
-    let (end, ends) = mpsc::channel(1);
-    let manager = Manager::start(manager::Config {
-        dir: host.data().raft(),
-        keys: host.keys().open(host.data())?,
-        raft_id,
-        node_id: node.node_id.clone(),
-        listen,
-        advertise_addr: node.advertise_addr.clone(),
-        credentials: credentials.clone(),
-        force_new_cluster,
-        cert_expiry_ns: host.settings().cert_expiry_ns,
-        end,
-    })
-    .await?;
-    manager.back_up_to(Arc::new(backups::Scheduled::default()));
-    manager.back_up_volumes_to(Arc::new(backups::ScheduledVolumes::of(&manager)));
-    cut::serve(&manager, ends, host.end(), listen.port());
-    Ok(manager)
-}
-
 /// Returns the path of the registry credentials; root's without `HOME`, as in a systemd service.
 fn own_registry_config() -> PathBuf {
     skep_proto::registry::config_path()
         .unwrap_or_else(|| Path::new("/root").join(".docker/config.json"))
-}
-
-fn remove_raft(host: &Host) -> Result<()> {
-    let path = host.data().raft();
-    match std::fs::remove_dir_all(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::precondition(
-            format!("cannot remove {}: {error}", path.display()),
-        )),
-        _ => Ok(()),
-    }
 }
 
 fn with_own(mut managers: Vec<String>, own: Option<String>) -> Vec<String> {
@@ -583,10 +500,6 @@ fn with_own(mut managers: Vec<String>, own: Option<String>) -> Vec<String> {
         managers.push(own);
     }
     managers
-}
-
-fn peers(managers: &[ManagerPeer]) -> Vec<String> {
-    managers.iter().map(|m| m.addr.clone()).collect()
 }
 
 fn role_of(role: PeerRole) -> Role {

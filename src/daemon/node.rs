@@ -385,7 +385,7 @@ impl Host {
     /// Returns this host's manager, or an error with the reason why there is none.
     fn serving(&self) -> Result<Arc<Manager>> {
         match self.read() {
-            State::Active(active) => active.manager().ok_or_else(|| not_a_manager(true)),
+            State::Active(active) => active.serving(),
             State::Error(why) => Err(Error::unavailable(format!("this node cannot start: {why}"))),
             State::Pending => Err(Error::unavailable(
                 "This node is not a swarm manager. Manager is being prepared or has trouble \

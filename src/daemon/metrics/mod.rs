@@ -121,7 +121,7 @@ fn write(host: &Host, format: Format) -> String {
     if let Some(active) = host.active() {
         let mut info = InfoResponse::default();
         active.describe(&mut info);
-        node::write(&mut page, &info);
+        node::write(&mut page, &info, active.failure().is_some());
         if let Some(loads) = active.loads() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
             let now_s = now.unwrap_or_default().as_secs_f64();

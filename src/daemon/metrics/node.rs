@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use skep_manager::manager::Manager;
+use skep_proto::objects::Identified;
 use skep_proto::v1::InfoResponse;
 
 use super::text::{Kind, Page};
 
-/// Writes this node's metrics.
-pub fn write(page: &mut Page, info: &InfoResponse) {
+/// Writes this node's metrics. `has_failed`: whether its manager is stopped after a failure.
+pub fn write(page: &mut Page, info: &InfoResponse, has_failed: bool) {
     let mut build = page.family("skep_build_info", Kind::Gauge, "Version of the daemon.");
     build.add(&[("version", env!("CARGO_PKG_VERSION"))], 1.0);
     let flag = |is: bool| f64::from(u8::from(is));
@@ -30,14 +31,19 @@ pub fn write(page: &mut Page, info: &InfoResponse) {
     page.gauge(
         "skep_manager",
         "Whether this node is a manager: 1, or 0.",
-        flag(info.manager),
+        flag(info.manager || has_failed),
+    );
+    page.gauge(
+        "skep_manager_failed",
+        "Whether this node's manager is stopped because its store failed: 1, or 0.",
+        flag(has_failed),
     );
 }
 
 /// Writes the metrics of this node's manager. `store_bytes`: size of its log and state on disk.
 pub fn write_manager(page: &mut Page, manager: &Manager, store_bytes: u64) {
     let (info, figures, voters) = (described(manager), manager.figures(), manager.voters());
-    let reachable = voters.values().filter(|reachable| **reachable).count();
+    let healthy = voters.values().filter(|healthy| **healthy).count();
     for (name, help, value) in [
         (
             "skep_raft_term",
@@ -56,8 +62,8 @@ pub fn write_manager(page: &mut Page, manager: &Manager, store_bytes: u64) {
         ),
         (
             "skep_raft_voters_reachable",
-            "Managers that vote and that this one reaches, itself included.",
-            reachable as f64,
+            "Managers that vote and are healthy.",
+            healthy as f64,
         ),
         (
             "skep_raft_log_entries",
@@ -77,6 +83,7 @@ pub fn write_manager(page: &mut Page, manager: &Manager, store_bytes: u64) {
     ] {
         page.gauge(name, help, value);
     }
+    write_health(page, manager);
     let commits = figures.commits;
     let up_to: Vec<(f64, u64)> = commits
         .up_to
@@ -89,6 +96,27 @@ pub fn write_manager(page: &mut Page, manager: &Manager, store_bytes: u64) {
         "Time from proposing a change to its application, on the leader.",
     );
     family.histogram(&up_to, commits.count, commits.sum.as_secs_f64());
+}
+
+fn write_health(page: &mut Page, manager: &Manager) {
+    let (world, problems) = (manager.world(), manager.problems());
+    let mut family = page.family(
+        "skep_raft_manager_healthy",
+        Kind::Gauge,
+        "Whether a quorum can count on a manager: 1, or 0 with the problem.",
+    );
+    for node in world.managers() {
+        let Some(status) = &node.manager else {
+            continue;
+        };
+        let problem = problems.get(&status.raft_id);
+        let labels = [
+            ("node_id", node.id()),
+            ("node_name", node.hostname()),
+            ("problem", problem.map_or("", String::as_str)),
+        ];
+        family.add(&labels, f64::from(u8::from(problem.is_none())));
+    }
 }
 
 fn described(manager: &Manager) -> InfoResponse {

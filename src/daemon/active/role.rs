@@ -1,0 +1,219 @@
+//! Gives a node the manager that its role calls for: promotion, demotion, and a new start after the
+//! manager has failed.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use skep_manager::manager::{self, Manager};
+use skep_proto::transport::Credentials;
+use skep_proto::v1::{ManagerPeer, Role};
+use skep_proto::{Error, Result};
+use tokio::sync::mpsc;
+
+use super::{Active, HAND_OVER_TIMEOUT, JOIN_TIMEOUT, ROLE_PAUSE};
+use crate::daemon::files::NodeFile;
+use crate::daemon::node::{Host, new_raft_id};
+use crate::daemon::{backups, cut};
+
+/// Interval between checks of this node's role.
+const ROLE_LOOK: Duration = Duration::from_secs(2);
+/// Longest pause between two starts of a failed manager.
+const REOPEN_PAUSE_MAX: Duration = Duration::from_secs(8);
+/// Time without a failure after which the pause is short again.
+const REOPEN_RESET: Duration = Duration::from_secs(60);
+
+impl Active {
+    /// Promotes or demotes this node to match the role in its certificate. A manager that the Raft
+    /// group has removed rejoins.
+    async fn become_role(self: &Arc<Self>, role: Role) -> Result<()> {
+        let has_failed = self.failure().is_some();
+        match (role, self.manager()) {
+            // The node is stopping, and has taken its manager away.
+            (_, None) if self.token.is_cancelled() => Ok(()),
+            (Role::Manager, None) if has_failed => self.reopen().await,
+            (Role::Worker, None) if has_failed => self.demote().await,
+            (Role::Manager, None) => self.promote().await,
+            (Role::Worker, Some(_)) => self.demote().await,
+            (Role::Manager, Some(manager)) => {
+                if !self.is_let_go(&manager).await {
+                    return Ok(());
+                }
+                tracing::info!("the Raft group has removed this manager: joining it again");
+                drop(manager);
+                self.demote().await?;
+                self.promote().await
+            }
+            (Role::Worker, None) => Ok(()),
+        }
+    }
+
+    /// Whether the Raft group has removed this node's manager although its role is still manager.
+    async fn is_let_go(&self, manager: &Manager) -> bool {
+        let managers = self.managers.borrow().clone();
+        let own = self.file().node_id;
+        // Asks the managers only if the last leader's list lacks this node.
+        if managers.is_empty() || managers.iter().any(|m| m.node_id == own) {
+            return false;
+        }
+        match manager.is_let_go(&peers(&managers)).await {
+            Ok(let_go) => let_go,
+            Err(error) => {
+                tracing::debug!(%error, "cannot ask whether this node is still in the Raft group");
+                false
+            }
+        }
+    }
+
+    async fn promote(self: &Arc<Self>) -> Result<()> {
+        let raft_id = new_raft_id();
+        self.remember(|node| {
+            node.raft_id = Some(raft_id);
+            node.raft_member = false;
+        })?;
+        let node = self.file();
+        remove_raft(&self.host)?;
+        self.host.keys().remove(self.host.data())?;
+        let manager = open_manager(&self.host, &node, raft_id, &self.credentials, false).await?;
+        let known: Vec<String> = peers(&self.managers.borrow());
+        if let Err(error) = manager.join(&known, Instant::now() + JOIN_TIMEOUT).await {
+            manager.stop().await;
+            return Err(error);
+        }
+        self.remember(|node| node.raft_member = true)?;
+        self.set_manager(Some(manager));
+        self.follow_node_key()?;
+        tracing::info!("this node is a manager now");
+        Ok(())
+    }
+
+    async fn demote(&self) -> Result<()> {
+        // Decrypts the private key first, because its wrapping key is removed with the manager.
+        self.host.keeper().wrap_with(None)?;
+        if let Some(manager) = self.take_manager() {
+            manager.hand_over(Instant::now() + HAND_OVER_TIMEOUT).await;
+            manager.stop().await;
+        }
+        // Decrypts the key again, because `wrap_node_key` may have encrypted it in the meantime.
+        self.host.keeper().wrap_with(None)?;
+        self.remember(|node| {
+            node.raft_id = None;
+            node.raft_member = false;
+        })?;
+        remove_raft(&self.host)?;
+        self.host.keys().remove(self.host.data())?;
+        self.set_failure(None);
+        tracing::info!("this node is a worker now");
+        Ok(())
+    }
+
+    /// Waits until this node's manager fails.
+    async fn manager_failed(&self) -> Error {
+        match self.manager() {
+            Some(manager) => manager.failed().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Stops a failed manager. The worker and its tasks go on.
+    async fn close(&self, error: Error) {
+        let _restarting = self.restarting.lock().await;
+        self.set_failure(Some(error));
+        if let Some(manager) = self.take_manager() {
+            manager.stop().await;
+        }
+    }
+
+    /// Starts a failed manager again, from its disk.
+    async fn reopen(&self) -> Result<()> {
+        let _restarting = self.restarting.lock().await;
+        let node = self.file();
+        let Some(raft_id) = node.raft_id.filter(|_| !self.token.is_cancelled()) else {
+            return Ok(());
+        };
+        let opened = open_manager(&self.host, &node, raft_id, &self.credentials, false).await;
+        let manager = opened.inspect_err(|error| self.set_failure(Some(error.clone())))?;
+        self.set_manager(Some(manager));
+        self.set_failure(None);
+        tracing::info!("this node's manager runs again");
+        Ok(())
+    }
+}
+
+/// Reconciles the node with its certificate's role on each change, and periodically, because a
+/// demotion that is reverted at once does not change the certificate.
+pub(super) async fn follow_roles(active: Arc<Active>) {
+    let mut role = active.renewal.role();
+    let (mut backoff, mut failed_at) = (ROLE_PAUSE, Instant::now());
+    loop {
+        let wanted = *role.borrow_and_update();
+        if let Err(error) = active.follow_addr() {
+            tracing::warn!(%error, "cannot save this manager's new address yet");
+        }
+        match active.become_role(wanted).await {
+            Ok(()) => tokio::select! {
+                () = active.token.cancelled() => return,
+                changed = role.changed() => if changed.is_err() { return } else { continue },
+                () = tokio::time::sleep(ROLE_LOOK) => continue,
+                error = active.manager_failed() => active.close(error).await,
+            },
+            Err(error) => {
+                tracing::warn!(%error, ?wanted, "this node cannot take its role yet; trying again");
+            }
+        }
+        let mut pause = ROLE_PAUSE;
+        if active.failure().is_some() {
+            if failed_at.elapsed() < REOPEN_RESET {
+                pause = backoff;
+            }
+            (backoff, failed_at) = ((2 * pause).min(REOPEN_PAUSE_MAX), Instant::now());
+        }
+        tokio::select! {
+            () = active.token.cancelled() => return,
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+}
+
+pub(super) async fn open_manager(
+    host: &Arc<Host>,
+    node: &NodeFile,
+    raft_id: u64,
+    credentials: &Credentials,
+    force_new_cluster: bool,
+) -> Result<Arc<Manager>> {
+    let listen = node.listen_addr.parse().map_err(|_| {
+        Error::precondition(format!("{} is no address to listen on", node.listen_addr))
+    })?;
+    let (end, ends) = mpsc::channel(1);
+    let manager = Manager::start(manager::Config {
+        dir: host.data().raft(),
+        keys: host.keys().open(host.data())?,
+        raft_id,
+        node_id: node.node_id.clone(),
+        listen,
+        advertise_addr: node.advertise_addr.clone(),
+        credentials: credentials.clone(),
+        force_new_cluster,
+        cert_expiry_ns: host.settings().cert_expiry_ns,
+        end,
+    })
+    .await?;
+    manager.back_up_to(Arc::new(backups::Scheduled::default()));
+    manager.back_up_volumes_to(Arc::new(backups::ScheduledVolumes::of(&manager)));
+    cut::serve(&manager, ends, host.end(), listen.port());
+    Ok(manager)
+}
+
+fn remove_raft(host: &Host) -> Result<()> {
+    let path = host.data().raft();
+    match std::fs::remove_dir_all(&path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::precondition(
+            format!("cannot remove {}: {error}", path.display()),
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn peers(managers: &[ManagerPeer]) -> Vec<String> {
+    managers.iter().map(|m| m.addr.clone()).collect()
+}
