@@ -46,7 +46,10 @@ impl<'a> From<&'a v1::Node> for Node<'a> {
         let platform = description.and_then(|d| d.platform.as_ref());
         let status = node.status.as_ref();
         let own_name = node.spec.as_ref().map_or("", |s| s.name.as_str());
-        let error = engine.map_or("", |e| e.error.as_str());
+        let error = match &node.manager {
+            Some(manager) if !manager.problem.is_empty() => manager.problem.as_str(),
+            _ => engine.map_or("", |e| e.error.as_str()),
+        };
         Self {
             id: node.id(),
             name: match (own_name, node.hostname()) {

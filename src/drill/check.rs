@@ -11,7 +11,7 @@ pub struct Survivors {
     pub leader: String,
     /// The leader's term.
     pub term: u64,
-    /// Node ids of the other reachable managers.
+    /// Node ids of the other healthy managers.
     pub others: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ pub fn plan(nodes: &[Node]) -> Result<Survivors> {
             1 | 2 => "a swarm survives the loss of a manager from three on: \
                       skep swarm join-token manager, or skep node promote NODE"
                 .to_owned(),
-            _ => "bring the other managers back first: skep node ls shows which are unreachable"
+            _ => "bring the other managers back first: skep node ls shows which are not healthy"
                 .to_owned(),
         }));
     }

@@ -100,6 +100,9 @@ struct ManagerStatus {
     #[serde(skip_serializing_if = "is_default")]
     leader: bool,
     reachability: &'static str,
+    /// Reason why the manager is not healthy. Docker has no such field, and its clients ignore it.
+    #[serde(skip_serializing_if = "is_default")]
+    problem: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     addr: Option<String>,
 }
@@ -167,6 +170,7 @@ impl Node {
             manager_status: node.manager.as_ref().map(|manager| ManagerStatus {
                 leader: manager.leader,
                 reachability: manager.reachability().word(),
+                problem: manager.problem.clone(),
                 addr: view.always(manager.addr.clone()),
             }),
         }

@@ -94,8 +94,11 @@ fn render(nodes: &[Node], own: &str, format: Option<&str>) -> skep_proto::Result
     }
 }
 
-/// Returns the problem of a node whose status is `Ready`; empty if it has none.
+/// Returns the problem of a manager, or of a node whose status is `Ready`; empty if it has none.
 fn problem(node: &Node) -> &str {
+    if let Some(manager) = node.manager.as_ref().filter(|m| !m.problem.is_empty()) {
+        return &manager.problem;
+    }
     match node.engine_error() {
         _ if node.state() != NodeState::Ready => "",
         Some(_) if node.is_engine_unavailable() => "engine unavailable",

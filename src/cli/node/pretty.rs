@@ -63,6 +63,9 @@ fn write(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fmt::Re
             " Raft Status:\t\t{}",
             capitalized(manager.reachability().word())
         )?;
+        if !manager.problem.is_empty() {
+            writeln!(text, " Problem:\t\t{}", manager.problem)?;
+        }
         let leader = if manager.leader { "Yes" } else { "No" };
         writeln!(text, " Leader:\t\t{leader}")?;
     }

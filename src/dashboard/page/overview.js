@@ -104,6 +104,7 @@ function card(host, lit, isNamed) {
 export function badges(host) {
   return h("span", { class: "badges" },
     host.role === "manager" && h("span", { class: host.leader ? "badge leader" : "badge" }, host.leader ? "leader" : "manager"),
+    host.reach === "unreachable" && h("span", { class: "badge fail", title: host.message }, "unhealthy"),
     host.availability !== "active" && h("span", { class: "badge wait" }, host.availability === "drain" ? "drained" : "paused"),
     host.state !== "ready" && h("span", { class: "badge fail" }, host.state));
 }

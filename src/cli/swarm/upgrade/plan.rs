@@ -214,8 +214,11 @@ fn host(node: &Node, seen: &Seen) -> Host {
     if node.state() != NodeState::Ready {
         problems.push("its daemon is not connected".to_owned());
     }
-    if manager.is_some_and(|manager| manager.reachability() == Reachability::Unreachable) {
-        problems.push("the other managers cannot reach it".to_owned());
+    if let Some(manager) = manager.filter(|m| m.reachability() == Reachability::Unreachable) {
+        problems.push(match manager.problem.as_str() {
+            "" => "the other managers cannot reach it".to_owned(),
+            problem => problem.to_owned(),
+        });
     }
     if role == "leader" && seen.nodes.iter().filter(|n| n.manager.is_some()).count() > 1 {
         notes.push("hands over the leadership when it stops".to_owned());
