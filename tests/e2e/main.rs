@@ -51,6 +51,7 @@ mod jobs;
 mod kube;
 mod locked;
 mod logs;
+mod manager_disk;
 mod mesh;
 mod monitoring;
 mod moves;
