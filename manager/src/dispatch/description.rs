@@ -31,7 +31,8 @@ pub fn completed(world: &World, node_id: &str, mut new: NodeDescription) -> Node
     completed.volumes = new.volumes;
     completed.platform = new.platform.or(completed.platform);
     let error = new.engine.map(|engine| engine.error).unwrap_or_default();
-    if !error.is_empty() || completed.engine.is_some() {
+    // A known error stands until the engine has answered.
+    if !error.is_empty() {
         completed.engine.get_or_insert_default().error = error;
     }
     completed
@@ -60,7 +61,7 @@ mod tests {
             ..NodeDescription::default()
         };
         known.description = Some(full.clone());
-        let world = world_of([put(known)]);
+        let world = world_of([put(known.clone())]);
         let silent = NodeDescription {
             hostname: "new".to_owned(),
             skep_version: "0.2.0".to_owned(),
@@ -76,6 +77,9 @@ mod tests {
             ("new", "0.2.0")
         );
         assert_eq!(told.resources, full.resources);
+        known.description = Some(told.clone());
+        let restarted = completed(&world_of([put(known)]), "n1", NodeDescription::default());
+        assert_eq!(restarted.engine, told.engine);
         let engine = told.engine.unwrap();
         assert_eq!(
             (engine.version.as_str(), engine.error.as_str()),
