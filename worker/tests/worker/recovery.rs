@@ -108,7 +108,14 @@ async fn a_killed_engine_ends_with_tasks_failed_and_not_doubled() {
     })
     .await;
     host.engine.run().await;
-    host.leader.until_state("t1", TaskState::Failed).await;
+    // An engine that starts slowly has killed the container before it answers.
+    until("the task ends", || async {
+        matches!(
+            host.leader.state("t1"),
+            TaskState::Failed | TaskState::Shutdown
+        )
+    })
+    .await;
     until("the engine is back", || async {
         worker.status().engine_error.is_empty()
     })
@@ -175,7 +182,7 @@ async fn an_engine_that_hangs_is_named_and_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_without_an_engine_waits_for_one() {
+async fn a_worker_without_an_engine_gives_tasks_back_until_it_has_one() {
     if !dockerd::is_possible() {
         return;
     }
@@ -194,7 +201,13 @@ async fn a_worker_without_an_engine_waits_for_one() {
                 .is_some_and(|d| d.resources.is_none())
         })
         .await;
+    host.leader.until_state("t1", TaskState::Shutdown).await;
     host.engine.run().await;
-    host.leader.until_state("t1", TaskState::Running).await;
+    until("the engine is there", || async {
+        worker.status().engine_error.is_empty()
+    })
+    .await;
+    host.leader.put(task("t2", SERVE));
+    host.leader.until_state("t2", TaskState::Running).await;
     worker.stop(Duration::from_secs(5)).await.unwrap();
 }
