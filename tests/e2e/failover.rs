@@ -130,6 +130,10 @@ fn the_partition_drill_checks_both_sides(lab: &Lab) {
 }
 
 fn the_host_drill_moves_the_tasks_of_a_host(lab: &Lab) {
+    // The tasks of `web` wait for a lost host.
+    lab.ok(1, &["service", "rm", "web"]);
+    lab.until_containers(&[1, 2, 3], "web", 0);
+    lab.create("api", 3, &[]);
     let leader = lab.leader(1);
     let lost = others(lab, leader)[0];
     let name = lab.name(lost);
@@ -142,8 +146,8 @@ fn the_host_drill_moves_the_tasks_of_a_host(lab: &Lab) {
         report["tasks"][0]["running_after_ms"].is_number(),
         "{report}"
     );
-    lab.until_containers(&[lost], "web", 0);
-    lab.until_containers(&others(lab, lost), "web", 3);
+    lab.until_containers(&[lost], "api", 0);
+    lab.until_containers(&others(lab, lost), "api", 3);
     lab.until_ready(3);
 }
 
