@@ -157,6 +157,7 @@ async fn a_false_claim_of_a_hand_over_deposes_nobody() {
         }),
         last: last.as_ref().map(crate::consensus::convert::log_id_out),
         leadership_transfer: true,
+        acknowledged: None,
     };
     let answer = RaftClient::new(channel).vote(claim).await.unwrap();
     assert!(!answer.into_inner().granted);
