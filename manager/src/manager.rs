@@ -47,6 +47,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const FAREWELL: Duration = Duration::from_millis(200);
 /// Timeout for asking another manager whether this one is still a manager.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a manager that has joined waits to be counted as healthy.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Polling interval while waiting to be added to the Raft group.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -260,6 +262,11 @@ impl Manager {
                      another one",
                 ));
             }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+        // The leader's verdict may still be from before this manager had caught up.
+        let settled = deadline.min(Instant::now() + VERDICT_TIMEOUT);
+        while self.problems().contains_key(&me) && Instant::now() < settled {
             tokio::time::sleep(LOOK_PAUSE).await;
         }
         Ok(())
