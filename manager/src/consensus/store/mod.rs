@@ -37,8 +37,8 @@ mod watermark;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use rocksdb::{ColumnFamily, DB};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -106,9 +106,9 @@ impl WeakStore {
 pub struct Place {
     dir: PathBuf,
     closed: CancellationToken,
-    /// Set by the first failed write. Nothing may be acknowledged after it, because the disk may
+    /// Error of the first failed write. Nothing may be acknowledged after it, because the disk may
     /// not hold it.
-    broken: Arc<AtomicBool>,
+    broken: Arc<OnceLock<String>>,
     /// Bytes of log entries appended since [`Place::take_large_log`] last returned true.
     log_bytes: Arc<AtomicUsize>,
     /// Held while snapshot files are put in place and removed.
@@ -155,7 +155,7 @@ impl Place {
     /// Simulates a disk failure.
     #[cfg(test)]
     pub(in crate::consensus) fn break_writes(&self) {
-        self.broken.store(true, Ordering::Release);
+        self.broken.get_or_init(|| "simulated failure".to_owned());
     }
 }
 
@@ -257,9 +257,9 @@ impl Store {
     }
 
     fn refuse_if_broken(&self) -> io::Result<()> {
-        if self.place.broken.load(Ordering::Acquire) {
+        if let Some(cause) = self.place.broken.get() {
             return Err(io::Error::other(format!(
-                "an earlier write to {} failed",
+                "an earlier write to {} failed: {cause}",
                 self.place.dir.display()
             )));
         }
@@ -267,7 +267,7 @@ impl Store {
     }
 
     fn broke(&self, verb: &str, error: rocksdb::Error) -> io::Error {
-        self.place.broken.store(true, Ordering::Release);
+        self.place.broken.get_or_init(|| error.to_string());
         self.failed(verb, error)
     }
 
