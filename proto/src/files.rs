@@ -69,7 +69,7 @@ impl FileReference {
 
 /// Returns the ids of an assignment's secrets and configs; none if the task has to stop.
 fn needed(assignment: &Assignment) -> BTreeSet<String> {
-    if assignment.desired() > TaskState::Running {
+    if assignment.desired() > TaskState::Complete {
         return BTreeSet::new();
     }
     let spec = assignment.spec.iter();
@@ -186,6 +186,16 @@ mod tests {
         );
         assert_eq!(held.told(&change(true, vec![], &[])), ["b".into()].into());
         assert!(held.users.is_empty() && held.tasks.is_empty());
+    }
+
+    #[test]
+    fn a_job_gets_its_files() {
+        let job = change(
+            true,
+            vec![assignment("t", TaskState::Complete, &["a"])],
+            &[],
+        );
+        assert_eq!(Holdings::default().lacks(&job), ["a".into()].into());
     }
 
     #[test]
