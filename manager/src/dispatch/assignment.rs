@@ -2,7 +2,7 @@
 //! which state changes a worker must be sent.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Assignment, File, Node, Service, Task, Template};
+use skep_proto::v1::{Assignment, File, Node, Service, Task, TaskState, Template};
 
 use crate::state::World;
 use crate::state::file::by_id;
@@ -17,7 +17,7 @@ pub fn assignment(world: &World, task: &Task) -> Assignment {
         task_id: task.id().to_owned(),
         // The generation is only compared with earlier ones of the same task.
         generation: world.version(),
-        desired: task.desired,
+        desired: desired(task).into(),
         service_id: task.service_id.clone(),
         service_name: service.map_or_else(|| task.service_name.clone(), |s| s.name().to_owned()),
         slot: task.slot,
@@ -33,6 +33,15 @@ pub fn assignment(world: &World, task: &Task) -> Assignment {
         addresses: task.addresses.clone(),
         existing_volumes: existing_volumes(world, task),
         fence_after_ns: task.fence_after_ns,
+    }
+}
+
+/// Returns the desired state for the task's node. A job's task that has ended keeps its own, but a node
+/// that has lost the task's record and container would run it again.
+fn desired(task: &Task) -> TaskState {
+    match task.desired() {
+        TaskState::Complete if task.is_terminal() => TaskState::Shutdown,
+        desired => desired,
     }
 }
 
@@ -70,7 +79,7 @@ pub fn file(world: &World, id: &str) -> Option<File> {
 /// Whether this change of a task that stays on its node must be sent to the node. The node's own
 /// status reports are not echoed.
 pub fn concerns_node(before: &Task, after: &Task) -> bool {
-    before.desired != after.desired
+    desired(before) != desired(after)
         || before.template_version != after.template_version
         || before.service_id != after.service_id
         || before.slot != after.slot
@@ -109,7 +118,7 @@ pub fn manager_addr(node: &Node) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::{TaskState, TaskStatus};
+    use skep_proto::v1::TaskStatus;
 
     use super::*;
     use crate::dispatch::testkit::{put_service, put_task, remove, world_of};
@@ -137,6 +146,21 @@ mod tests {
         let told = assignments_of(&world, "n1");
         assert_eq!(told[0].service_name, "web");
         assert_eq!(told[0].spec, None);
+    }
+
+    #[test]
+    fn a_completed_task_is_not_assigned_to_run_again() {
+        let running = Task {
+            desired: TaskState::Complete.into(),
+            ..Task::default()
+        };
+        let mut done = running.clone();
+        let status = done.status.get_or_insert_default();
+        status.set_state(TaskState::Complete);
+        let told = |task| assignment(&World::default(), task).desired();
+        assert_eq!(told(&running), TaskState::Complete);
+        assert_eq!(told(&done), TaskState::Shutdown);
+        assert!(concerns_node(&running, &done));
     }
 
     #[test]
