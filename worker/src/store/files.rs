@@ -93,12 +93,12 @@ pub fn read_known(folder: &Path) -> Known {
 
 /// Replaces a task's file atomically.
 pub fn write_task(folder: &Path, task_id: &str, bytes: &[u8]) -> io::Result<()> {
-    write(&task_path(folder, task_id)?, bytes)
+    write(&task_path(folder, task_id)?, bytes, false)
 }
 
-/// Replaces the file of known managers atomically.
+/// Replaces the file of known managers atomically, also across a power loss.
 pub fn write_known(folder: &Path, bytes: &[u8]) -> io::Result<()> {
-    write(&folder.join(KNOWN), bytes)
+    write(&folder.join(KNOWN), bytes, true)
 }
 
 /// Removes a task's file. Idempotent.
@@ -134,7 +134,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     }
 }
 
-fn write(path: &Path, message: &[u8]) -> io::Result<()> {
+fn write(path: &Path, message: &[u8], sync: bool) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(TEMPORARY);
     let temporary = PathBuf::from(temporary);
@@ -146,6 +146,9 @@ fn write(path: &Path, message: &[u8]) -> io::Result<()> {
         .open(&temporary)?;
     file.write_all(&checksum(message).to_le_bytes())?;
     file.write_all(message)?;
+    if sync {
+        file.sync_data()?;
+    }
     drop(file);
     fs::rename(&temporary, path)
 }

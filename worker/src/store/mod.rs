@@ -2,8 +2,9 @@
 //! containers are adopted without a manager; the managers' addresses; and the leader's last network
 //! tables (`journal`).
 //!
-//! One file per task, replaced atomically by a rename. There is no fsync: a host that loses power
-//! loses its containers too, and the leader sends the tasks of unreadable files again. Registry
+//! One file per task, replaced atomically by a rename. These have no fsync: a host that loses power
+//! loses its containers too, and the leader sends the tasks of unreadable files again. The managers'
+//! addresses have one, because without them the node may never find a leader again. Registry
 //! credentials are never written: a task that still needs to pull waits for the leader to resend
 //! them.
 
