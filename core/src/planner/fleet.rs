@@ -8,6 +8,7 @@ use skep_proto::v1::{NodeState, Service, Task, TaskState};
 use std::sync::Arc;
 
 use super::depart::Leave;
+use super::dirty::Wake;
 use super::draft::Draft;
 use super::home::settled;
 use super::orchestrate::takes_part;
@@ -193,9 +194,15 @@ impl Planner {
         records: &[Arc<Task>],
     ) {
         let service = draft.service(&key.service_id);
-        let is_held = |service| hold::until(service, key, draft.now).is_some();
+        // A hold occupies its slot, so the summary is outdated when it ends.
+        let held_until = service
+            .as_ref()
+            .and_then(|service| hold::until(service, key, draft.now));
+        if let Some(until) = held_until {
+            self.dirty.wake(until, Wake::Slot(key.clone()));
+        }
         let summary = match &service {
-            Some(service) if !records.is_empty() || is_held(service) => {
+            Some(service) if !records.is_empty() || held_until.is_some() => {
                 let wants = self.wants(service, service.template_version);
                 Some(summary(draft, service, &wants, key, records))
             }

@@ -127,12 +127,11 @@ impl Planner {
         }
         if service.as_ref().is_some_and(|s| s.is_stopped()) {
             self.retire(draft, key, Because::Stopped);
-        } else if let Some(until) = service
+        } else if service
             .as_ref()
-            .and_then(|s| hold::until(s, key, draft.now))
+            .is_some_and(|s| hold::until(s, key, draft.now).is_some())
         {
             self.retire(draft, key, Because::Held);
-            self.dirty.wake(until, Wake::Slot(key.clone()));
         } else if service.is_some() {
             let ended = self.end_lost(draft, key);
             self.adopt(draft, key);

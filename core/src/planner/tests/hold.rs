@@ -56,6 +56,20 @@ fn a_held_slot_is_empty_until_its_holder_is_done_or_gone() {
 }
 
 #[test]
+fn a_hold_that_ends_while_its_service_is_stopped_frees_the_slot() {
+    let mut lab = Lab::new(1);
+    lab.service("db", 0, |_| {});
+    lab.set_stopped("db", true);
+    lab.scale("db", 1);
+    hold(&mut lab, 3);
+    lab.obey();
+    lab.pass(5 * SECOND);
+    lab.set_stopped("db", false);
+    lab.obey();
+    assert_eq!(lab.task("db", 1).state(), TaskState::Running);
+}
+
+#[test]
 fn a_slot_leaves_a_drained_node_with_its_volume() {
     let mut lab = Lab::new(2);
     lab.service("db", 1, own_volume);
