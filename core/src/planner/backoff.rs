@@ -8,6 +8,7 @@
 
 use skep_proto::v1::{RestartHistory, RestartPolicy, Task, TaskState};
 
+use super::order;
 use crate::state::Nanos;
 use crate::state::service::{RESTART_DELAY_NS_DEFAULT, RESTART_MAX_DELAY_NS_DEFAULT};
 
@@ -23,11 +24,12 @@ const RAN_WELL_DELAYS: Nanos = 10;
 const TRY_NS_MAX: Nanos = 15_000_000_000;
 
 /// Whether a task ended before it ran, because its image or container could
-/// not be obtained or started. `ran_ns`: how long it ran, if that is known.
+/// not be obtained or started, or its dependencies were not met in time. `ran_ns`: how long it ran, if that is known.
 pub(super) fn never_ran(task: &Task, ran_ns: Option<Nanos>) -> bool {
     let container = task.status.as_ref().and_then(|s| s.container.as_ref());
     match task.state() {
         TaskState::Rejected => true,
+        TaskState::Failed if order::has_timed_out(task) => true,
         // A container without an exit code was created but never started.
         TaskState::Failed => ran_ns.is_none() && container.is_some_and(|c| c.exit_code.is_none()),
         _ => false,

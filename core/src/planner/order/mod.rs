@@ -20,6 +20,12 @@ use census::Census;
 /// Prefix of the status message of a task that waits for dependencies.
 pub(super) const WAITING: &str = "waiting for ";
 const PENDING: &str = "pending task scheduling";
+const GAVE_UP: &str = "gave up waiting";
+
+/// Whether the task has failed because its dependencies were not met in time.
+pub(super) fn has_timed_out(task: &Task) -> bool {
+    task.status.as_ref().is_some_and(|s| s.message == GAVE_UP)
+}
 
 /// Gate of a service that depends on others. While it is closed, the service's tasks get no node.
 #[derive(Debug, Default)]
@@ -381,7 +387,7 @@ impl Planner {
                     state: TaskState::Failed.into(),
                     at_ns: draft.now,
                     applied_at_ns: draft.now,
-                    message: "gave up waiting".to_owned(),
+                    message: GAVE_UP.to_owned(),
                     error: error.clone(),
                     ..TaskStatus::default()
                 }),

@@ -119,6 +119,23 @@ fn a_task_that_waited_for_too_long_fails_and_is_tried_again() {
 }
 
 #[test]
+fn a_long_wait_for_a_dependency_does_not_put_off_the_start() {
+    let mut lab = Lab::new(1);
+    lab.service("web", 1, |s| {
+        after("db", Condition::Healthy)(s);
+        s.depends_on[0].timeout_ns = 3 * SECOND;
+    });
+    for _ in 0..60 {
+        lab.pass(SECOND);
+    }
+    lab.service("db", 1, |_| {});
+    lab.obey();
+    lab.pass(15 * SECOND);
+    lab.obey();
+    assert_eq!(lab.task("web", 1).state(), TaskState::Running);
+}
+
+#[test]
 fn taking_the_dependency_away_lets_the_tasks_start() {
     let mut lab = Lab::new(1);
     lab.service("web", 1, after("db", Condition::Healthy));
