@@ -74,11 +74,18 @@ pub(in crate::planner) fn may_linger(world: &World, task: &Task) -> bool {
 
 /// Returns why a task must not run on its node because of its volumes; `None` if it may.
 pub(in crate::planner) fn reason_to_stop(world: &World, task: &Task) -> Option<Because> {
+    // The task of a global service has its node from the start. No update reaches one of an earlier
+    // template on a node that the service has left, but a job's run goes on.
+    let has_left = || {
+        let (service, node) = (world.service(&task.service_id)?, world.node(&task.node_id)?);
+        let applies = !task.is_placed() || (task.slot == 0 && !service.is_job());
+        (applies && excludes(world, service, node)).then_some(Because::NodeUnfit)
+    };
+    if let Some(because) = has_left() {
+        return Some(because);
+    }
     if !task.is_placed() {
-        // Only a task of a global service has its node already.
-        let service = world.service(&task.service_id)?;
-        let node = world.node(&task.node_id)?;
-        return excludes(world, service, node).then_some(Because::NodeUnfit);
+        return None;
     }
     world.volumes_of_task(task).find_map(|volume| {
         let is_elsewhere = holder(volume).is_some_and(|id| id != task.node_id);

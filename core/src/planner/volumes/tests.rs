@@ -181,6 +181,17 @@ fn all_tasks_that_mount_a_single_copy_run_where_it_is() {
 }
 
 #[test]
+fn a_global_service_that_gains_a_single_volume_leaves_the_other_nodes() {
+    let mut lab = with_db();
+    lab.service("agent", 0, global);
+    lab.obey();
+    assert_eq!(lab.live("agent").len(), 3);
+    lab.change("agent", true, mount("data"));
+    lab.obey();
+    assert_eq!(lab.runs_on("agent"), ["n1"]);
+}
+
+#[test]
 fn scaling_up_keeps_a_single_copy_and_says_so() {
     let mut lab = with_db();
     let said = lab.ok(Verb::ScaleService(ScaleService {
