@@ -6,10 +6,12 @@ use std::sync::Arc;
 use skep_proto::names::{STACK_LABEL, Words};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Availability, Explanation, Node, NodeState, Problem, Service, Task, update_status::State,
+    Availability, Explanation, Node, NodeState, Problem, RestartHistory, Service, Task, TaskState,
+    update_status::State,
 };
 
 use super::absent;
+use super::backoff::PATIENT;
 use super::explain::{Note, cause, count, folded, node_note, span, summed, update_notes};
 use super::explain_backups;
 use super::explain_crashes;
@@ -189,7 +191,11 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Option<Probl
         let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
         let last = runs.rfind(|run| run.ended_at_ns != 0);
         let failed = last.filter(|run| !run.succeeded && run.failed > 0);
-        let waits = live.iter().any(|task| task.verdict.is_some());
+        let keeps_failing = |task: &Task| {
+            let failures = task.restarts.as_ref().map_or(0, RestartHistory::times);
+            failures >= PATIENT && task.state() != TaskState::Running
+        };
+        let waits = live.iter().any(|t| t.verdict.is_some() || keeps_failing(t));
         let failed = failed.map(|run| {
             let (number, tasks) = (run.iteration, run.failed);
             format!("its run {number} failed, {tasks} of its tasks did")

@@ -143,6 +143,20 @@ fn a_task_that_keeps_failing_is_tried_again_ever_later() {
 }
 
 #[test]
+fn a_job_whose_tasks_keep_being_rejected_is_a_problem() {
+    let mut lab = Lab::new(1);
+    lab.service("job", 0, replicated(1, 1));
+    let problems = |lab: &Lab| explain(&lab.world, "", lab.now).unwrap().problems;
+    for _ in 0..3 {
+        lab.pass(15 * SECOND);
+        assert_eq!(problems(&lab), []);
+        lab.report(&lab.task("job", 1), TaskState::Rejected);
+        lab.decide();
+    }
+    assert_eq!(problems(&lab)[0].about, "service job");
+}
+
+#[test]
 fn a_task_that_is_lost_with_its_node_is_made_again_elsewhere() {
     let mut lab = Lab::new(2);
     lab.service("mail", 0, |s| {
