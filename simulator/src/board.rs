@@ -1,0 +1,49 @@
+//! What the simulator's parts tell each other, past the simulated network.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use skep_core::state::World;
+use skep_proto::transport::Credentials;
+use skep_proto::v1::Explanation;
+use skep_proto::v1::write_request::Verb;
+
+use crate::check::history::History;
+use crate::system::Millis;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Phase {
+    /// The hosts create and join the swarm.
+    #[default]
+    Forming,
+    /// The operators create the first services.
+    Deploying,
+    /// Faults strike while the operators do anything.
+    Chaos,
+    /// The faults are over, and an operator asks only for what is possible.
+    Healing,
+    /// As many managers are lost as the swarm should survive.
+    Proof,
+}
+
+#[derive(Default)]
+pub struct Board {
+    pub phase: Phase,
+    /// Newest state that any manager has applied.
+    pub world: Arc<World>,
+    /// The clients' certificate.
+    pub credentials: Option<Credentials>,
+    /// Node ids of the hosts that exist; any other node is of a host that was reinstalled.
+    pub node_ids: Vec<String>,
+    /// Requests that faults ask an operator to make.
+    pub errands: VecDeque<Verb>,
+    pub history: History,
+    /// When the newest write that was acknowledged began.
+    pub written_at: Millis,
+    /// Answers of `explain` that are still to be checked.
+    pub explanations: Vec<Explanation>,
+    /// Revision of the image that the followed tag refers to.
+    pub pushed: u64,
+}
+
+pub type Shared = Arc<Mutex<Board>>;

@@ -1,0 +1,154 @@
+//! What really runs: nothing twice that must run once, and nothing on outdated data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_core::state::World;
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Assignment, PortMode, TaskState, UpdateOrder, VolumeKind};
+
+use crate::engine::{Start, Writes, mounted};
+use crate::host::Host;
+use crate::story;
+use crate::swarm::Swarm;
+use crate::system::{Millis, SECOND, now};
+
+/// Time after a fault within which a host may still run tasks that the swarm has given up.
+const AFTERMATH: Millis = 20 * SECOND;
+/// Longest overlap of a task and its replacement on undisturbed hosts.
+const OVERLAP_MAX: Millis = 20 * SECOND;
+
+#[derive(Default)]
+pub struct Containers {
+    /// Writes to each volume with a single copy that the managers have seen.
+    acknowledged: BTreeMap<String, Writes>,
+    /// Since when each slot has had several containers, by service and slot.
+    overlaps: BTreeMap<(String, u64), Millis>,
+    /// Services that have ever been told to start new tasks first.
+    start_first: BTreeSet<String>,
+}
+
+fn is_calm(host: &Host) -> bool {
+    host.disturbed_at.is_none_or(|at| at + AFTERMATH < now())
+}
+
+/// Returns what a task needs for itself on its host.
+fn local_claims(task: &Assignment) -> BTreeSet<String> {
+    let ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let ports = ports.filter(|port| port.mode() == PortMode::Host && port.published_port != 0);
+    let ports = ports.map(|port| format!("port {}", port.published_port));
+    let gpus = task.generic.iter().flat_map(|resource| &resource.names);
+    ports.chain(gpus.map(|gpu| format!("GPU {gpu}"))).collect()
+}
+
+/// Returns what a task needs for itself in the whole swarm.
+fn addresses(task: &Assignment) -> BTreeSet<String> {
+    let all = task.addresses.iter().flat_map(|network| &network.addrs);
+    all.map(|addr| format!("address {addr}")).collect()
+}
+
+/// Returns the volumes that a task must be the only writer of.
+fn fenced(task: &Assignment) -> BTreeSet<String> {
+    let volumes = mounted(task).filter(|_| task.fence_after_ns > 0);
+    volumes.map(|name| format!("volume {name}")).collect()
+}
+
+impl Containers {
+    pub fn check_start(&self, swarm: &Swarm, host: usize, start: &Start) {
+        if !start.container.is_main() {
+            return;
+        }
+        story::count("containers started");
+        let (host, task) = (&swarm.hosts[host], &*start.container.assignment);
+        let name = format!("{} on {}", start.container.name(), host.name());
+        for (volume, found) in &start.found {
+            let expected = self.acknowledged.get(volume).into_iter().flatten();
+            if let Some(lost) = expected.clone().find(|write| !found.contains(*write)) {
+                let what = format!("{name} finds volume {volume} without the write of {lost}");
+                story::fail("no task runs on an outdated volume", what);
+            }
+            if expected.count() > 0 {
+                story::count("starts on earlier data");
+            }
+        }
+        for other_host in &swarm.hosts {
+            let is_local = other_host.index == host.index;
+            let are_calm = is_calm(host) && is_calm(other_host);
+            for other in other_host.engine.running() {
+                let theirs = &*other.assignment;
+                if is_local && theirs.task_id == task.task_id {
+                    continue;
+                }
+                let both = || format!("{name} and {} on {}", other.name(), other_host.name());
+                let shared = |claims: fn(&Assignment) -> BTreeSet<String>, applies: bool| {
+                    let mut shared = claims(task).into_iter().filter(|_| applies);
+                    shared.find(|claim| claims(theirs).contains(claim))
+                };
+                let claim =
+                    shared(local_claims, is_local && are_calm).or(shared(addresses, are_calm));
+                if let Some(claim) = claim {
+                    story::fail("nothing is given twice", format!("{} have {claim}", both()));
+                }
+                if theirs.task_id == task.task_id {
+                    story::fail("a task runs once", both());
+                }
+                let may_overlap = self.start_first.contains(&task.service_id);
+                let can_fence = swarm.can_fence(other_host.index) && swarm.can_fence(host.index);
+                if let Some(volume) = shared(fenced, !may_overlap && can_fence) {
+                    story::fail("a fence holds", format!("{} write to {volume}", both()));
+                }
+            }
+        }
+    }
+
+    pub fn observe(&mut self, swarm: &Swarm) {
+        let world = swarm.world();
+        self.acknowledge(&world);
+        for service in world.services() {
+            let specs = service.spec.iter();
+            let mut configs = specs.flat_map(|spec| spec.update.iter().chain(&spec.rollback));
+            if configs.any(|config| config.order() == UpdateOrder::StartFirst) {
+                self.start_first.insert(service.id().to_owned());
+            }
+        }
+        let mut slots = BTreeMap::<_, Vec<String>>::new();
+        for host in swarm.hosts.iter().filter(|host| is_calm(host)) {
+            for container in host.engine.running() {
+                let task = &container.assignment;
+                let slot = match task.slot {
+                    0 => u64::MAX - host.index as u64,
+                    slot => slot,
+                };
+                let key = (task.service_id.clone(), slot);
+                let name = || format!("{} on {}", container.name(), host.name());
+                slots.entry(key).or_default().extend((!task.job).then(name));
+            }
+        }
+        slots.retain(|_, containers| containers.len() > 1);
+        self.overlaps.retain(|slot, _| slots.contains_key(slot));
+        for (slot, containers) in slots {
+            let allowed = 1 + usize::from(self.start_first.contains(&slot.0));
+            let since = *self.overlaps.entry(slot).or_insert(now());
+            if containers.len() > allowed.max(2) || since + OVERLAP_MAX < now() {
+                let what = format!("since {since} ms: {}", containers.join(", "));
+                story::fail("no slot runs twice beyond its policy", what);
+            }
+        }
+    }
+
+    /// Counts the write of a task as acknowledged once the managers have seen it run.
+    fn acknowledge(&mut self, world: &World) {
+        let is_single = |name: &str| {
+            let volume = world.volume(name);
+            volume.is_some_and(|volume| volume.kind() == VolumeKind::Single)
+        };
+        self.acknowledged.retain(|name, _| is_single(name));
+        let running = |task: &&_| skep_proto::v1::Task::state(task) == TaskState::Running;
+        for task in world.tasks().map(|task| &**task).filter(running) {
+            let volumes = task.volumes.iter();
+            for name in volumes.filter(|name| task.is_live() && is_single(name)) {
+                let writes = self.acknowledged.entry(name.clone()).or_default();
+                writes.insert(task.id().to_owned());
+            }
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The checkers. They compare what clients were told and what the managers record with what the
+//! simulated hosts really do, and call none of the code that decides.
+
+mod containers;
+pub mod convergence;
+mod explain;
+pub mod history;
+mod linearizable;
+mod replicas;
+
+use crate::swarm::Swarm;
+
+#[derive(Default)]
+pub struct Checkers {
+    containers: containers::Containers,
+    explain: explain::Honesty,
+    replicas: replicas::Replicas,
+}
+
+impl Checkers {
+    /// Checks what a host has done in its turn.
+    pub fn after_turn(&mut self, swarm: &Swarm, host: usize) {
+        let starts = std::mem::take(&mut swarm.hosts[host].engine.state().starts);
+        for start in starts {
+            self.containers.check_start(swarm, host, &start);
+        }
+    }
+
+    /// Checks the whole swarm.
+    pub fn observe(&mut self, swarm: &Swarm) {
+        self.replicas.observe(swarm);
+        self.containers.observe(swarm);
+        self.explain.observe(swarm, &self.replicas);
+    }
+
+    /// Records the term of a manager that is about to be killed.
+    pub fn before_kill(&mut self, swarm: &Swarm, host: usize) {
+        self.replicas.check_term(&swarm.hosts[host]);
+    }
+
+    /// Excuses a manager whose disk was made to forget.
+    pub fn forget(&mut self, host: usize) {
+        self.replicas.forget(host);
+    }
+}

@@ -1,0 +1,205 @@
+//! The faults of a run. Each run draws some kinds, so that rare combinations are not drowned by all the
+//! others. Faults of different kinds overlap, on the same host too.
+
+mod kinds;
+mod strike;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use self::kinds::{KINDS, Kind, Part};
+use crate::check::Checkers;
+use crate::dice::Dice;
+use crate::engine::Condition;
+use crate::story::{self, FAULT, host_name};
+use crate::swarm::Swarm;
+use crate::system::{Millis, SECOND, disk, now};
+
+struct Fault {
+    kind: Kind,
+    part: Part,
+    name: &'static str,
+    hosts: BTreeSet<usize>,
+    until: Millis,
+    /// How far a clock has jumped.
+    jump_ms: i64,
+}
+
+pub struct Faults {
+    dice: Dice,
+    kinds: Vec<(Kind, Part, &'static str)>,
+    longest_gap: Millis,
+    next_at: Millis,
+    /// By serial number.
+    active: BTreeMap<u64, Fault>,
+    serial: u64,
+    /// When a fault last concerned a manager.
+    managers_disturbed_at: Millis,
+    /// Raft id of each manager whose store was copied.
+    copies: BTreeMap<usize, Option<u64>>,
+}
+
+impl Faults {
+    pub fn new(mut dice: Dice) -> Self {
+        let share = dice.choose([15, 35, 70]);
+        let mut kinds: Vec<_> = KINDS.into_iter().filter(|_| dice.percent(share)).collect();
+        kinds.push(dice.choose(KINDS));
+        Self {
+            longest_gap: dice.choose([1, 3, 8]) * SECOND,
+            dice,
+            kinds,
+            next_at: 0,
+            active: BTreeMap::new(),
+            serial: 0,
+            managers_disturbed_at: 0,
+            copies: BTreeMap::new(),
+        }
+    }
+
+    /// Ends the faults whose time is up, and begins another if one is due.
+    pub fn advance(&mut self, swarm: &mut Swarm, checkers: &mut Checkers) -> io::Result<()> {
+        self.end(swarm, checkers, now())?;
+        if now() >= self.next_at {
+            self.next_at = now() + self.dice.roll(self.longest_gap);
+            self.begin(swarm, checkers)?;
+        }
+        let managers = swarm.managers();
+        for fault in self.active.values() {
+            let is_local = matches!(fault.part, Part::Engine | Part::Nothing);
+            let is_global = !is_local && fault.hosts.iter().any(|host| managers.contains(host));
+            if is_global {
+                self.managers_disturbed_at = now();
+            }
+            for host in &mut swarm.hosts {
+                if is_global || fault.hosts.contains(&host.index) {
+                    host.disturbed_at = Some(now());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a process that has ended in its turn.
+    pub fn bury(&self, swarm: &mut Swarm, checkers: &mut Checkers, host: usize) -> io::Result<()> {
+        story::tell(FAULT, format!("the process on {} ends", host_name(host)));
+        let mut own = self.active.values().filter(|f| f.hosts.contains(&host));
+        if own.any(|fault| fault.kind == Kind::PowerLossAtWrite) {
+            return swarm.power_off(host, checkers);
+        }
+        swarm.kill(host, checkers);
+        Ok(())
+    }
+
+    /// Chooses hosts for a fault: the leader more often than other managers, and those more often than
+    /// workers.
+    fn victims(&mut self, swarm: &Swarm, kind: Kind) -> BTreeSet<usize> {
+        let (all, managers) = (1..swarm.spare(), swarm.managers());
+        let any = self.dice.between(1, all.end as u64 - 1) as usize;
+        let manager = self.dice.pick(&managers).copied().unwrap_or(any);
+        let one = match self.dice.roll(10) {
+            0..4 => swarm.leader().unwrap_or(manager),
+            4..7 => manager,
+            _ => any,
+        };
+        match kind {
+            Kind::Blackout => managers.into_iter().collect(),
+            Kind::Partition | Kind::OneWayPartition | Kind::SlowNetwork => {
+                let share = self.dice.choose([0, 0, 20, 50]);
+                let others = all.filter(|_| self.dice.percent(share));
+                others.chain([one]).collect()
+            }
+            Kind::OldDisk => [self.copies.keys().next().copied().unwrap_or(manager)].into(),
+            Kind::Reinstall
+            | Kind::Clone
+            | Kind::EngineStop
+            | Kind::EngineHang
+            | Kind::EngineFull => {
+                let busy = all.filter(|host| !swarm.hosts[*host].engine.running().is_empty());
+                let busy: Vec<usize> = busy.collect();
+                [self.dice.pick(&busy).copied().unwrap_or(any)].into()
+            }
+            Kind::ContainerCrash => [any].into(),
+            _ => [one].into(),
+        }
+    }
+
+    fn begin(&mut self, swarm: &mut Swarm, checkers: &mut Checkers) -> io::Result<()> {
+        let Some(&(kind, part, name)) = self.dice.pick(&self.kinds) else {
+            return Ok(());
+        };
+        let hosts = self.victims(swarm, kind);
+        let is_taken = |f: &Fault| f.part == part && !f.hosts.is_disjoint(&hosts);
+        if self.active.values().any(is_taken) {
+            return Ok(());
+        }
+        let duration = match self.dice.roll(10) {
+            0..4 => self.dice.between(50, SECOND),
+            4..8 => self.dice.between(SECOND, 8 * SECOND),
+            _ if kind == Kind::Blackout => 2 * SECOND,
+            _ => self.dice.between(15 * SECOND, 40 * SECOND),
+        };
+        let mut fault = Fault {
+            kind,
+            part,
+            name,
+            hosts,
+            until: now() + duration,
+            jump_ms: 0,
+        };
+        self.serial += 1;
+        let Some(detail) = self.strike(swarm, checkers, &mut fault)? else {
+            return Ok(());
+        };
+        story::count(&format!("fault: {name}"));
+        story::tell(FAULT, format!("{name}: {}{detail}", names(&fault.hosts)));
+        self.active.insert(self.serial, fault);
+        Ok(())
+    }
+
+    /// Ends the faults that last no longer than until `time`.
+    pub fn end(
+        &mut self,
+        swarm: &mut Swarm,
+        checkers: &mut Checkers,
+        time: Millis,
+    ) -> io::Result<()> {
+        for (serial, fault) in self.active.extract_if(.., |_, fault| fault.until <= time) {
+            if fault.part != Part::Nothing {
+                let what = format!("end of {}: {}", fault.name, names(&fault.hosts));
+                story::tell(FAULT, what);
+            }
+            swarm.network.impairments.remove(&serial);
+            if fault.kind == Kind::Clone {
+                swarm.power_off(swarm.spare(), checkers)?;
+            }
+            for &index in &fault.hosts {
+                if fault.kind == Kind::Terminate && swarm.hosts[index].is_running() {
+                    swarm.kill(index, checkers);
+                }
+                let host = &mut swarm.hosts[index];
+                match fault.part {
+                    Part::Process => {
+                        host.is_paused = false;
+                        disk::with(index, |disk| disk.calls_left = None);
+                        swarm.boot(index)?;
+                    }
+                    Part::Clock => host.clock.skew_ms -= fault.jump_ms,
+                    Part::Disk => {
+                        disk::with(index, |disk| disk.is_full = false);
+                        swarm.platform.speed_up(index);
+                    }
+                    Part::Engine if !swarm.network.powered_off.contains(&index) => {
+                        host.engine.state().set_condition(Condition::Up);
+                    }
+                    Part::Engine | Part::Network | Part::Nothing => {}
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn names(hosts: &BTreeSet<usize>) -> String {
+    let names: Vec<String> = hosts.iter().copied().map(host_name).collect();
+    names.join(" ")
+}

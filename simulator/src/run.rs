@@ -1,0 +1,191 @@
+//! One run: a swarm forms, suffers faults, heals, and proves that it survives the loss of managers.
+
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+use std::io;
+
+use serde::{Deserialize, Serialize};
+use tracing_subscriber::filter::Targets;
+
+use crate::board::Phase;
+use crate::check::{Checkers, convergence};
+use crate::dice::Dice;
+use crate::faults::Faults;
+use crate::story::{self, FAULT, PHASE, Violation};
+use crate::swarm::Swarm;
+use crate::system::{self, Millis, SECOND, now};
+use crate::{lock, outline};
+
+/// Interval at which faults begin and end, and at which the whole swarm is checked.
+const FAULT_INTERVAL: Millis = 10;
+const CHECK_INTERVAL: Millis = 100;
+/// Time within which a swarm must form, converge after the last fault, and write after the loss of
+/// managers.
+const FORMING_MAX: Millis = 30 * SECOND;
+const HEALING_MAX: Millis = 120 * SECOND;
+const FAILOVER_MAX: Millis = 15 * SECOND;
+
+/// Result of a run.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    pub simulated: Millis,
+    /// Digest of every packet and every line of the story.
+    pub trace: u64,
+    pub counts: BTreeMap<String, u64>,
+    pub violation: Option<Violation>,
+    pub story: Vec<String>,
+}
+
+struct Run {
+    swarm: Swarm,
+    faults: Faults,
+    checkers: Checkers,
+    dice: Dice,
+}
+
+/// Simulates one seed in the current directory, on a thread that has done nothing else. Once per
+/// process, because some libraries keep counters in statics.
+pub fn run(seed: u64, log: Targets) -> io::Result<Report> {
+    system::begin(seed);
+    story::begin(log);
+    let mut dice = Dice::new(!seed);
+    let (managers, workers) = (
+        dice.choose([3, 3, 3, 4, 5]),
+        dice.choose([2, 3, 4, 6, 10, 20]),
+    );
+    story::tell(PHASE, format!("{managers} managers and {workers} workers"));
+    let mut run = Run {
+        swarm: Swarm::new(managers, workers, dice.fork())?,
+        faults: Faults::new(dice.fork()),
+        checkers: Checkers::default(),
+        dice,
+    };
+    run.live()?;
+    lock(&run.swarm.board).history.check();
+    if story::has_failed() {
+        outline::state(&run.swarm.world());
+    }
+    let story = story::end();
+    let mut trace = run.swarm.network.trace.clone();
+    story.lines.hash(&mut trace);
+    // Sockets can only be closed in their host's turn, and the process ends anyway.
+    std::mem::forget(run);
+    Ok(Report {
+        simulated: now(),
+        trace: trace.finish(),
+        counts: story.counts,
+        violation: story.violation,
+        story: story.lines,
+    })
+}
+
+impl Run {
+    fn live(&mut self) -> io::Result<()> {
+        self.until("a swarm forms", FORMING_MAX, |run| {
+            let is_founded = lock(&run.swarm.board).credentials.is_some();
+            let is_known = run.swarm.world().cluster().is_some();
+            require(is_founded && is_known, "the first manager has not started")
+        })?;
+        for host in 2..self.swarm.spare() {
+            self.swarm.boot(host)?;
+        }
+        self.until("a swarm forms", FORMING_MAX, |run| {
+            convergence::nodes(&run.swarm, &run.checkers, &run.swarm.world())
+        })?;
+
+        self.enter(Phase::Deploying);
+        let services = self.dice.between(1, 3) as usize;
+        self.until("a swarm forms", FORMING_MAX, |run| {
+            let exist = run.swarm.world().service_count() >= services;
+            require(exist, "no service can be created")
+        })?;
+
+        self.enter(Phase::Chaos);
+        let end = now() + self.dice.choose([10, 20, 30, 50]) * SECOND;
+        self.until("time passes", Millis::MAX, |_| require(now() >= end, ""))?;
+
+        if story::has_failed() {
+            return Ok(());
+        }
+        let (swarm, checkers) = (&mut self.swarm, &mut self.checkers);
+        self.faults.end(swarm, checkers, Millis::MAX)?;
+        self.enter(Phase::Healing);
+        self.until("the swarm converges", HEALING_MAX, |run| {
+            convergence::check(&run.swarm, &run.checkers)
+        })?;
+
+        if story::has_failed() {
+            return Ok(());
+        }
+        self.enter(Phase::Proof);
+        self.lose_managers()?;
+        let lost_at = now();
+        self.until("quorum survives as promised", FAILOVER_MAX, |run| {
+            let is_written = lock(&run.swarm.board).written_at > lost_at;
+            require(is_written, "no write is acknowledged")
+        })
+    }
+
+    fn enter(&mut self, phase: Phase) {
+        story::tell(PHASE, format!("{phase:?}"));
+        lock(&self.swarm.board).phase = phase;
+    }
+
+    /// Takes away as many managers as a quorum can spare.
+    fn lose_managers(&mut self) -> io::Result<()> {
+        let mut managers = self.swarm.managers();
+        for _ in 0..managers.len().saturating_sub(1) / 2 {
+            let host = managers.remove(self.dice.roll(managers.len() as u64) as usize);
+            story::tell(FAULT, format!("{} is lost", story::host_name(host)));
+            self.swarm.power_off(host, &mut self.checkers)?;
+        }
+        for host in &mut self.swarm.hosts {
+            host.disturbed_at = Some(now());
+        }
+        Ok(())
+    }
+
+    /// Runs until a condition holds or something is violated. `property` is if that takes too long.
+    fn until(
+        &mut self,
+        property: &str,
+        limit: Millis,
+        condition: impl Fn(&Self) -> Result<(), String>,
+    ) -> io::Result<()> {
+        let deadline = now().saturating_add(limit);
+        while !story::has_failed() {
+            self.step()?;
+            if !now().is_multiple_of(CHECK_INTERVAL) {
+                continue;
+            }
+            self.swarm.tend();
+            self.checkers.observe(&self.swarm);
+            match condition(self) {
+                Ok(()) => break,
+                Err(why) if now() >= deadline => {
+                    let said = convergence::last_explanation(&self.checkers);
+                    let what = format!("after {} s, {why}; explain: {said}", limit / SECOND);
+                    story::fail(property, what);
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn step(&mut self) -> io::Result<()> {
+        let (swarm, checkers) = (&mut self.swarm, &mut self.checkers);
+        for host in swarm.step(checkers) {
+            self.faults.bury(swarm, checkers, host)?;
+        }
+        swarm.transmit();
+        if now().is_multiple_of(FAULT_INTERVAL) && lock(&swarm.board).phase == Phase::Chaos {
+            self.faults.advance(swarm, checkers)?;
+        }
+        Ok(())
+    }
+}
+
+fn require(holds: bool, otherwise: &str) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| otherwise.to_owned())
+}

@@ -1,0 +1,201 @@
+//! Random combinations of features, and the verbs that the planner's own simulation does not use.
+
+use skep_core::state::World;
+use skep_core::testing::{self, SECOND};
+use skep_proto::objects::Identified;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    ChangeVolume, Companion, CompanionKind, ContainerSpec, CreateJoinToken, FailureAction,
+    HealthCheck, HoldSlot, Kind, Mount, MountType, MoveVolumeRequest, PruneFiles, PruneNetworks,
+    RaiseLevel, ReplaceTask, Replicated, ScaleService, Scaling, ServiceSpec, UpdateCluster,
+    VolumeKind, change_volume, service_spec::Mode,
+};
+
+use super::requests;
+use crate::dice::Dice;
+use crate::engine::registry::FOLLOWED_IMAGE;
+use crate::engine::{CRASHING_IMAGE, INIT};
+
+const IMAGE: &str = "alpine:3";
+
+/// Returns a request for another service.
+pub fn create(world: &World, dice: &mut Dice) -> Verb {
+    let mut verbs = (0..100).filter_map(|_| requests::act(world, dice));
+    let drawn = verbs.find_map(|verb| match verb {
+        Verb::CreateService(create) => create.spec,
+        _ => None,
+    });
+    let mut spec = drawn.unwrap_or_else(|| testing::spec("s0"));
+    for _ in 0..dice.roll(4) {
+        add_feature(dice, &mut spec);
+    }
+    testing::create(spec)
+}
+
+/// Returns a random request.
+pub fn act(world: &World, dice: &mut Dice) -> Option<Verb> {
+    let services: Vec<_> = world.services().collect();
+    let service = dice.pick(&services).copied();
+    Some(match dice.roll(30) {
+        0..4 => {
+            let mut spec = service?.spec.clone()?;
+            add_feature(dice, &mut spec);
+            requests::update(service?, Some(spec))
+        }
+        4..7 => {
+            let volumes: Vec<_> = world.volumes().collect();
+            let nodes: Vec<_> = world.nodes().collect();
+            let volume = dice.pick(&volumes)?;
+            let request = MoveVolumeRequest {
+                id: format!("move{}", dice.roll(1 << 30)),
+                name: volume.name.clone(),
+                from: volume.current()?.node_id.clone(),
+                to: dice.pick(&nodes)?.id().to_owned(),
+            };
+            Verb::ChangeVolume(ChangeVolume {
+                name: volume.name.clone(),
+                action: Some(change_volume::Action::Move(request)),
+            })
+        }
+        7 => {
+            let tasks: Vec<_> = world.tasks().filter(|task| task.is_live()).collect();
+            let task = dice.pick(&tasks)?.id().to_owned();
+            Verb::ReplaceTask(ReplaceTask { task })
+        }
+        8 => Verb::HoldSlot(HoldSlot {
+            service: service?.name().to_owned(),
+            slot: 1,
+            holder: "backup".to_owned(),
+            for_ns: 3 * SECOND,
+            ..HoldSlot::default()
+        }),
+        9 => {
+            let cluster = world.cluster()?;
+            let mut spec = cluster.spec.clone()?;
+            spec.preemption = dice.percent(50);
+            spec.task_history_limit = Some(dice.choose([1, 2, 5]));
+            Verb::UpdateCluster(UpdateCluster {
+                version: cluster.meta().version,
+                spec: Some(spec),
+                rotate_manager_token: dice.percent(30),
+                ..UpdateCluster::default()
+            })
+        }
+        10 => match dice.roll(4) {
+            0 => Verb::PruneNetworks(PruneNetworks::default()),
+            1 => Verb::PruneFiles(PruneFiles {
+                kind: Kind::Secret.into(),
+                all: dice.percent(50),
+            }),
+            2 => Verb::CreateJoinToken(CreateJoinToken {
+                labels: [("zone".to_owned(), "eu".to_owned())].into(),
+                rotate: true,
+                ..CreateJoinToken::default()
+            }),
+            _ => Verb::RaiseLevel(RaiseLevel {
+                level: skep_proto::LEVEL,
+            }),
+        },
+        11 => Verb::ScaleService(ScaleService {
+            service: service?.name().to_owned(),
+            replicas: 0,
+        }),
+        _ => match requests::act(world, dice)? {
+            Verb::CreateService(_) => create(world, dice),
+            // It gives up data, which the checkers would have to be told.
+            Verb::UpdateService(update) if !update.reset_homes.is_empty() => return None,
+            verb => verb,
+        },
+    })
+}
+
+fn add_feature(dice: &mut Dice, spec: &mut ServiceSpec) {
+    let is_replicated = !spec.is_global() && !spec.is_job();
+    let task = spec.task.get_or_insert_default();
+    let container = task.container.get_or_insert_default();
+    let volume = |source: &str| Mount {
+        r#type: MountType::Volume.into(),
+        source: source.to_owned(),
+        target: "/data".to_owned(),
+        ..Mount::default()
+    };
+    match dice.roll(10) {
+        0 if is_replicated => {
+            let source = format!("{}-{{{{.Task.Slot}}}}", spec.name);
+            container.mounts = vec![volume(&source)];
+        }
+        1 => {
+            container.mounts = vec![Mount {
+                volume_kind: VolumeKind::Single.into(),
+                ..volume(dice.choose(["single", "other"]))
+            }];
+        }
+        2 if is_replicated => {
+            container.mounts = vec![Mount {
+                volume_options: [("device".to_owned(), ":/export".to_owned())].into(),
+                ..volume(&format!("nfs-{}", spec.name))
+            }];
+            container.stop_grace_period_ns = Some(SECOND);
+            spec.mode = Some(Mode::Replicated(Replicated { replicas: 1 }));
+        }
+        3 if is_replicated => {
+            spec.scaling = Some(Scaling {
+                min: dice.roll(2),
+                max: 5,
+                cpu_percent: dice.choose([0, 30, 90]),
+                connections: 10,
+                window_ns: Some(10 * SECOND),
+                idle_ns: Some(20 * SECOND),
+                ..Scaling::default()
+            });
+        }
+        4 => {
+            container.image = FOLLOWED_IMAGE.to_owned();
+            spec.follow_image_ns = 30 * SECOND;
+        }
+        5 => container.image = dice.choose([CRASHING_IMAGE, IMAGE]).to_owned(),
+        6 => {
+            container.health = Some(HealthCheck {
+                test: vec!["CMD".to_owned(), "true".to_owned()],
+                ..HealthCheck::default()
+            });
+        }
+        7 | 8 => {
+            let companion = |name: &str, kind: CompanionKind| Companion {
+                name: name.to_owned(),
+                kind: kind.into(),
+                container: Some(ContainerSpec {
+                    image: IMAGE.to_owned(),
+                    ..ContainerSpec::default()
+                }),
+                resources: None,
+            };
+            task.companions = vec![companion("proxy", CompanionKind::Sidecar)];
+            let init = companion(INIT, CompanionKind::Init);
+            task.companions.extend(dice.percent(50).then_some(init));
+        }
+        _ if is_replicated => spec.max_unavailable = Some(1),
+        _ => {}
+    }
+}
+
+/// Returns a spec whose tasks can run on any node and stay as they are.
+pub fn modest(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = requests::modest(spec);
+    (spec.scaling, spec.follow_image_ns) = (None, 0);
+    let task = spec.task.get_or_insert_default();
+    task.container.get_or_insert_default().image = IMAGE.to_owned();
+    if !spec.is_job() {
+        let update = spec.update.get_or_insert_default();
+        (update.parallelism, update.delay_ns) = (0, 0);
+        update.monitor_ns = Some(SECOND);
+        update.set_failure_action(FailureAction::Continue);
+    }
+    spec.labels.insert("modest".to_owned(), String::new());
+    spec
+}
+
+/// Whether a spec was made by [`modest`]. The swarm fills in defaults, so it is not equal to that.
+pub fn is_modest(spec: &ServiceSpec) -> bool {
+    spec.labels.contains_key("modest")
+}

@@ -1,0 +1,106 @@
+//! Operators. During the faults they ask for anything; afterwards one of them takes back what cannot
+//! be fulfilled.
+
+use skep_core::state::World;
+use skep_proto::objects::Identified;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    Availability, RemoveNode, Role, SetStopped, SteerUpdate, UpdateNode, WriteRequest,
+    steer_update, update_status,
+};
+
+use super::{Client, features, requests};
+use crate::board::Phase;
+use crate::{lock, outline, story};
+
+pub(super) async fn run(mut client: Client, heals: bool) {
+    // Some histories are quiet enough for services to settle between the requests.
+    let longest_pause = client.dice.choose([500, 2_000, 8_000]);
+    loop {
+        let (world, errand) = {
+            let mut board = lock(&client.board);
+            (board.world.clone(), board.errands.pop_front())
+        };
+        let verbs = match client.phase() {
+            _ if errand.is_some() => errand.into_iter().collect(),
+            Phase::Deploying => vec![features::create(&world, &mut client.dice)],
+            Phase::Chaos => {
+                if client.dice.percent(10) {
+                    lock(&client.board).pushed += 1;
+                }
+                let verb = (0..10).find_map(|_| features::act(&world, &mut client.dice));
+                verb.into_iter().collect()
+            }
+            Phase::Healing if heals => remedies(&world, &lock(&client.board).node_ids),
+            _ => Vec::new(),
+        };
+        for verb in verbs {
+            send(&mut client, &world, verb).await;
+        }
+        match client.phase() {
+            Phase::Chaos => client.pause(50, longest_pause).await,
+            _ => client.pause(100, 400).await,
+        }
+    }
+}
+
+async fn send(client: &mut Client, world: &World, verb: Verb) {
+    let what = outline::request(world, &verb);
+    let kind = what.split(' ').next().unwrap_or_default().to_owned();
+    let request = WriteRequest {
+        request_id: client.unique(),
+        verb: Some(verb),
+        ..WriteRequest::default()
+    };
+    match client.write(request).await {
+        Ok(_) => {
+            story::count(&format!("verb: {kind}"));
+            tracing::info!("{what}");
+        }
+        Err(error) => tracing::info!("{what}: {error}"),
+    }
+}
+
+/// Returns the requests after which every service can run. `hosts`: the ids of the nodes that exist.
+fn remedies(world: &World, hosts: &[String]) -> Vec<Verb> {
+    let mut verbs = Vec::new();
+    for node in world.nodes() {
+        let mut spec = node.spec.clone().unwrap_or_default();
+        let (id, version) = (node.id().to_owned(), node.meta().version);
+        if !hosts.contains(&id) {
+            // A host that is joining has a node before it knows the id.
+            if !hosts.contains(&String::new()) && spec.role() == Role::Worker {
+                let force = true;
+                verbs.push(Verb::RemoveNode(RemoveNode { node: id, force }));
+            }
+        } else if spec.availability() != Availability::Active {
+            spec.set_availability(Availability::Active);
+            verbs.push(Verb::UpdateNode(UpdateNode {
+                node: id,
+                version,
+                spec: Some(spec),
+            }));
+        }
+    }
+    for service in world.services() {
+        let Some(spec) = &service.spec else { continue };
+        let (name, modest) = (service.name().to_owned(), features::modest(spec));
+        let state = service.update_status.as_ref().map(|status| status.state());
+        if service.is_stopped() {
+            verbs.push(Verb::SetStopped(SetStopped {
+                service: name,
+                stopped: false,
+            }));
+        } else if !features::is_modest(spec) {
+            verbs.push(requests::update(service, Some(modest)));
+        } else if state == Some(update_status::State::Canary) {
+            verbs.push(Verb::SteerUpdate(SteerUpdate {
+                service: name,
+                action: steer_update::Action::Promote.into(),
+            }));
+        } else {
+            verbs.extend(requests::resume(service));
+        }
+    }
+    verbs
+}
