@@ -207,7 +207,7 @@ impl Daemon {
             let manager = active.manager.clone();
             let failed = async {
                 match manager {
-                    Some(_manager) => std::future::pending::<()>().await, // FAILED
+                    Some(manager) => manager.failed().await,
                     None => std::future::pending().await,
                 }
             };
