@@ -3,7 +3,7 @@
 //! A manager acts on what the pure functions of `skep_core` decide: it commits, answers and
 //! dispatches. They are re-exported here under the paths that other crates have used.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod audit;
 pub mod backups;

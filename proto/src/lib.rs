@@ -25,7 +25,7 @@
 //! messages of an existing stream, as in `Reach`. `tests/public_api` in the repository checks all this
 //! against the paths and traits of earlier releases.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 /// Messages and services generated from `proto/skep/v1/*.proto`.
 #[allow(

@@ -18,10 +18,10 @@
 //! - `volumes`: volumes of this host, read and written as streams.
 //! - `remnants`: removes containers that this host left behind as an earlier node.
 
-// The lists in `clippy.toml` apply to the manager's side-effect-free modules.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod identity;
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub mod network;
 pub mod runtime;
 
@@ -35,15 +35,18 @@ pub mod fuzzing;
 mod generic;
 mod gpus;
 mod hostname;
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
 mod images;
 mod logs;
 mod measure;
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
 mod names;
 mod reach;
 mod remnants;
 mod session;
 mod store;
 mod task;
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
 mod volumes;
 mod worker;
 

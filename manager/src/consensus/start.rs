@@ -36,6 +36,7 @@ pub(super) struct Threads {
 }
 
 impl Threads {
+    #[allow(clippy::disallowed_methods, reason = "not in a simulation")]
     fn new(stop: CancellationToken) -> Result<Self> {
         if host::is_simulated() {
             return Ok(Self {

@@ -2,6 +2,7 @@
 //! engine. A runtime decides nothing: it runs the operations of a task's state machine, and
 //! reports the state of containers.
 
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub mod docker;
 pub mod reached;
 pub mod simulated;

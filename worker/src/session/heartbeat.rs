@@ -78,6 +78,7 @@ impl Drop for Heartbeater {
 
 impl Heartbeater {
     /// Starts without a target. Every reply renews `lease`.
+    #[allow(clippy::disallowed_methods, reason = "a simulation shares its runtime")]
     pub fn start(mode: Heartbeats, credentials: Credentials, lease: Arc<Lease>) -> Self {
         let (target, targets) = watch::channel(None);
         let (lost_sender, lost) = watch::channel(None);
