@@ -35,6 +35,8 @@ pub enum Outcome {
 #[derive(Debug, Default)]
 pub struct History {
     calls: BTreeMap<String, Vec<Call<Operation>>>,
+    /// Writes that are under way, by the tick at which they began, with their registers.
+    open: BTreeMap<u64, (String, Request)>,
     /// Time of each event, which several may share.
     ticks: Vec<Millis>,
 }
@@ -44,6 +46,17 @@ impl History {
     pub fn tick(&mut self) -> u64 {
         self.ticks.push(now());
         self.ticks.len() as u64 - 1
+    }
+
+    /// Records the start of a write, whose outcome is unknown if the run ends before [`Self::close`].
+    pub fn open(&mut self, register: &str, request: Request) -> u64 {
+        let began = self.tick();
+        self.open.insert(began, (register.to_owned(), request));
+        began
+    }
+
+    pub fn close(&mut self, began: u64) {
+        self.open.remove(&began);
     }
 
     /// Records a call that has just ended.
@@ -61,7 +74,14 @@ impl History {
             .push(call);
     }
 
-    pub fn check(&self) {
+    pub fn check(&mut self) {
+        for (began, (register, request)) in std::mem::take(&mut self.open) {
+            self.record(
+                &register,
+                began,
+                Operation::Write(request, Outcome::Unknown),
+            );
+        }
         for (register, calls) in &self.calls {
             let Err(stuck) = check(None, calls, step) else {
                 continue;

@@ -30,6 +30,8 @@ pub struct Faults {
     kinds: Vec<(Kind, Part, &'static str)>,
     longest_gap: Millis,
     next_at: Millis,
+    /// No fault begins before this time.
+    spared_until: Millis,
     /// By serial number.
     active: BTreeMap<u64, Fault>,
     serial: u64,
@@ -49,6 +51,7 @@ impl Faults {
             dice,
             kinds,
             next_at: 0,
+            spared_until: 0,
             active: BTreeMap::new(),
             serial: 0,
             managers_disturbed_at: 0,
@@ -58,10 +61,23 @@ impl Faults {
 
     /// Ends the faults whose time is up, and begins another if one is due.
     pub fn advance(&mut self, swarm: &mut Swarm, checkers: &mut Checkers) -> io::Result<()> {
-        self.end(swarm, checkers, now())?;
-        if now() >= self.next_at {
+        // Recovery is the code that runs least, so a host is often struck again while it recovers.
+        for host in self.end(swarm, checkers, now())? {
+            let is_sudden =
+                |(kind, ..): &(Kind, Part, &str)| matches!(kind, Kind::KillAtWrite | Kind::PowerLossAtWrite);
+            if let Some(kind) = self.kinds.iter().copied().find(is_sudden)
+                && self.spared_until <= now()
+                && self.dice.percent(40)
+            {
+                self.begin(swarm, checkers, kind, [host].into())?;
+            }
+        }
+        if now() >= self.next_at.max(self.spared_until)
+            && let Some(&kind) = self.dice.pick(&self.kinds)
+        {
             self.next_at = now() + self.dice.roll(self.longest_gap);
-            self.begin(swarm, checkers)?;
+            let hosts = self.victims(swarm, kind.0);
+            self.begin(swarm, checkers, kind, hosts)?;
         }
         let managers = swarm.managers();
         for fault in self.active.values() {
@@ -123,11 +139,13 @@ impl Faults {
         }
     }
 
-    fn begin(&mut self, swarm: &mut Swarm, checkers: &mut Checkers) -> io::Result<()> {
-        let Some(&(kind, part, name)) = self.dice.pick(&self.kinds) else {
-            return Ok(());
-        };
-        let hosts = self.victims(swarm, kind);
+    fn begin(
+        &mut self,
+        swarm: &mut Swarm,
+        checkers: &mut Checkers,
+        (kind, part, name): (Kind, Part, &'static str),
+        hosts: BTreeSet<usize>,
+    ) -> io::Result<()> {
         let is_taken = |f: &Fault| f.part == part && !f.hosts.is_disjoint(&hosts);
         if self.active.values().any(is_taken) {
             return Ok(());
@@ -156,18 +174,20 @@ impl Faults {
         Ok(())
     }
 
-    /// Ends the faults that last no longer than until `time`.
+    /// Ends the faults that last no longer than until `time`. Returns a host of each.
     pub fn end(
         &mut self,
         swarm: &mut Swarm,
         checkers: &mut Checkers,
         time: Millis,
-    ) -> io::Result<()> {
+    ) -> io::Result<Vec<usize>> {
+        let mut relieved = Vec::new();
         for (serial, fault) in self.active.extract_if(.., |_, fault| fault.until <= time) {
             if fault.part != Part::Nothing {
                 let what = format!("end of {}: {}", fault.name, names(&fault.hosts));
                 story::tell(FAULT, what);
             }
+            relieved.extend(fault.hosts.first());
             swarm.network.impairments.remove(&serial);
             if fault.kind == Kind::Clone {
                 swarm.power_off(swarm.spare(), checkers)?;
@@ -195,7 +215,7 @@ impl Faults {
                 }
             }
         }
-        Ok(())
+        Ok(relieved)
     }
 }
 

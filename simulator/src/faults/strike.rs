@@ -40,7 +40,8 @@ impl Faults {
         match fault.kind {
             Kind::Kill => swarm.kill(host, checkers),
             Kind::KillAtWrite | Kind::PowerLossAtWrite => {
-                let calls = self.dice.roll(30);
+                let most = self.dice.choose([10, 40, 120]);
+                let calls = self.dice.roll(most);
                 disk::with(host, |disk| disk.calls_left = Some(calls));
             }
             Kind::Terminate => swarm.hosts[host].terminate(),
@@ -81,7 +82,7 @@ impl Faults {
                 *lock(&spare.node) = lock(&original.node).clone();
                 spare.engine.state().containers.clear();
                 swarm.boot(swarm.spare())?;
-                self.next_at = now() + WITNESS_TIME;
+                self.spared_until = now() + WITNESS_TIME;
             }
             Kind::Reinstall => {
                 swarm.power_off(host, checkers)?;
@@ -164,7 +165,7 @@ impl Faults {
         disk::copy_folder(&copy, &store)?;
         checkers.forget(host);
         fault.until = fault.until.min(now() + SECOND);
-        self.next_at = fault.until + WITNESS_TIME;
+        self.spared_until = fault.until + WITNESS_TIME;
         Ok(Some(String::new()))
     }
 
@@ -190,7 +191,7 @@ impl Faults {
         log.set_len(log.metadata()?.len() * kept / 100)?;
         checkers.forget(host);
         fault.until = fault.until.min(now() + SECOND);
-        self.next_at = fault.until + WITNESS_TIME;
+        self.spared_until = fault.until + WITNESS_TIME;
         Ok(Some(format!(", {kept}% are left")))
     }
 

@@ -104,11 +104,12 @@ async fn write(
         ..WriteRequest::default()
     };
     let shared = client.board.clone();
+    let first = lock(&shared).history.open(name, request.clone());
     let record = |began, outcome| {
-        let operation = Operation::Write(request.clone(), outcome);
-        lock(&shared).history.record(name, began, operation);
+        let history = &mut lock(&shared).history;
+        history.close(first);
+        history.record(name, began, Operation::Write(request.clone(), outcome));
     };
-    let first = lock(&shared).history.tick();
     for attempt in 0..ATTEMPTS_MAX {
         let began = lock(&shared).history.tick();
         let refusal = match client.write(write.clone()).await {
