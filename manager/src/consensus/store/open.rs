@@ -193,6 +193,7 @@ fn database_options() -> Options {
     options.set_db_write_buffer_size(4 * WRITE_BUFFER_BYTES);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_max_background_jobs(2);
+    options.set_max_file_opening_threads(1);
     options.set_max_manifest_file_size(4 << 20);
     options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(2);
