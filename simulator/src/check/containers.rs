@@ -17,6 +17,8 @@ const AFTERMATH: Millis = 20 * SECOND;
 /// Longest overlap of a task and its replacement on undisturbed hosts.
 const OVERLAP_MAX: Millis = 20 * SECOND;
 
+const ONE_PER_SLOT: &str = "no slot runs twice beyond its policy";
+
 #[derive(Default)]
 pub struct Containers {
     /// Writes to each volume with a single copy that the managers have seen.
@@ -92,6 +94,12 @@ impl Containers {
                     story::fail("a task runs once", both());
                 }
                 let may_overlap = self.start_first.contains(&task.service_id);
+                let is_same_slot = (&theirs.service_id, theirs.slot)
+                    == (&task.service_id, task.slot)
+                    && (task.slot != 0 || is_local);
+                if is_same_slot && are_calm && !may_overlap && !task.job {
+                    story::fail(ONE_PER_SLOT, format!("{} overlap, with stop-first", both()));
+                }
                 let can_fence = swarm.can_fence(other_host.index) && swarm.can_fence(host.index);
                 if let Some(volume) = shared(fenced, !may_overlap && can_fence) {
                     story::fail("a fence holds", format!("{} write to {volume}", both()));
@@ -126,11 +134,10 @@ impl Containers {
         slots.retain(|_, containers| containers.len() > 1);
         self.overlaps.retain(|slot, _| slots.contains_key(slot));
         for (slot, containers) in slots {
-            let allowed = 1 + usize::from(self.start_first.contains(&slot.0));
             let since = *self.overlaps.entry(slot).or_insert(now());
-            if containers.len() > allowed.max(2) || since + OVERLAP_MAX < now() {
+            if since + OVERLAP_MAX < now() {
                 let what = format!("since {since} ms: {}", containers.join(", "));
-                story::fail("no slot runs twice beyond its policy", what);
+                story::fail(ONE_PER_SLOT, what);
             }
         }
     }

@@ -63,8 +63,9 @@ impl Faults {
     pub fn advance(&mut self, swarm: &mut Swarm, checkers: &mut Checkers) -> io::Result<()> {
         // Recovery is the code that runs least, so a host is often struck again while it recovers.
         for host in self.end(swarm, checkers, now())? {
-            let is_sudden =
-                |(kind, ..): &(Kind, Part, &str)| matches!(kind, Kind::KillAtWrite | Kind::PowerLossAtWrite);
+            let is_sudden = |(kind, ..): &(Kind, Part, &str)| {
+                matches!(kind, Kind::KillAtWrite | Kind::PowerLossAtWrite)
+            };
             if let Some(kind) = self.kinds.iter().copied().find(is_sudden)
                 && self.spared_until <= now()
                 && self.dice.percent(40)

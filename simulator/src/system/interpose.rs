@@ -6,7 +6,7 @@
 
 #![allow(unsafe_code)]
 
-use std::ffi::c_void;
+use std::ffi::{CStr, c_void};
 use std::os::fd::BorrowedFd;
 use std::ptr::null_mut;
 use std::slice;
@@ -117,6 +117,11 @@ replace!(fchown = fn(fd: c_int, user: libc::uid_t, group: libc::gid_t) -> c_int 
 replace!(getifaddrs = fn(list: *mut *mut libc::ifaddrs) -> c_int {
     unsafe { list.write(null_mut()) };
     Some(0)
+});
+
+replace!(open64 = fn(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
+    let is_hidden = |_: &usize| unsafe { CStr::from_ptr(path) }.to_bytes().starts_with(b"/proc/net/");
+    failure(current().filter(is_hidden).map(|_| libc::ENOENT))
 });
 
 /// Borrows a descriptor for the duration of a call, unless it is a standard stream.
