@@ -348,9 +348,15 @@ fn every_module_is_declared() {
         let file = Path::new(path);
         let stem = file.file_stem().unwrap().to_str().unwrap();
         let folder = file.parent().unwrap();
-        let top = ["tests", "core/tests", "worker/tests", "proto/tests"]
-            .iter()
-            .any(|tests| folder == Path::new(tests));
+        let top = [
+            "tests",
+            "core/tests",
+            "worker/tests",
+            "proto/tests",
+            "simulator/tests",
+        ]
+        .iter()
+        .any(|tests| folder == Path::new(tests));
         if top || ["lib", "main", "build"].contains(&stem) {
             continue;
         }

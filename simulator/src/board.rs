@@ -1,4 +1,4 @@
-//! What the simulator's parts tell each other, past the simulated network.
+//! State that the simulator's parts share, outside the simulated network.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

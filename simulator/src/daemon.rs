@@ -32,7 +32,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ROLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What a daemon keeps in `node.json`, and its manager for the checkers.
+/// Content of a daemon's `node.json`, and its manager for the checkers.
 #[derive(Debug, Default, Clone)]
 pub struct Node {
     /// Role with which the host joins.

@@ -145,7 +145,7 @@ impl Run {
         Ok(())
     }
 
-    /// Runs until a condition holds or something is violated. `property` is if that takes too long.
+    /// Runs until a condition holds or something is violated. Exceeding `limit` violates `property`.
     fn until(
         &mut self,
         property: &str,

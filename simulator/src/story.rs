@@ -16,7 +16,7 @@ use tracing_subscriber::{Layer, registry};
 use crate::lock;
 use crate::system::{self, SECOND, disk};
 
-/// Who a line of the story is from, if not from a host.
+/// Labels of the lines that come from no host.
 pub const FAULT: &str = "FAULT";
 pub const PHASE: &str = "PHASE";
 pub const STATE: &str = "STATE";

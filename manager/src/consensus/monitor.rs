@@ -17,7 +17,7 @@ use super::types::{Member, RaftId};
 
 /// Interval between a leader's assessments.
 const ASSESS_INTERVAL: Duration = Duration::from_secs(1);
-/// The same on any manager, while a problem may appear or end without an event.
+/// Interval on any manager, while a problem may appear or end without an event.
 const UNSETTLED_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for the handover of an unhealthy leader.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);

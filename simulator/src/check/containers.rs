@@ -1,4 +1,4 @@
-//! What really runs: nothing twice that must run once, and nothing on outdated data.
+//! Checks the running containers: nothing runs twice that must run once, and nothing on outdated data.
 
 use std::collections::{BTreeMap, BTreeSet};
 

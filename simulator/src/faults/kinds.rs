@@ -27,7 +27,7 @@ pub enum Kind {
     ContainerCrash,
 }
 
-/// What a fault takes hold of. A host has one fault of each at a time.
+/// Part of a host that a fault affects. Each has one fault at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Process,

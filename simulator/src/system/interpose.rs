@@ -104,7 +104,7 @@ replace!(statvfs, statvfs64 = fn(path: *const c_char, found: *mut libc::statvfs)
     })
 });
 
-// A worker mounts a tmpfs for secrets, and lists its addresses. Neither may involve the real machine.
+// A worker mounts a tmpfs for secrets, and lists its addresses. None of that may involve the real machine.
 replace!(mount = fn(
     source: *const c_char, target: *const c_char, kind: *const c_char, flags: c_ulong,
     options: *const c_void
@@ -120,8 +120,8 @@ replace!(getifaddrs = fn(list: *mut *mut libc::ifaddrs) -> c_int {
 });
 
 replace!(open64 = fn(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
-    let is_hidden = |_: &usize| unsafe { CStr::from_ptr(path) }.to_bytes().starts_with(b"/proc/net/");
-    failure(current().filter(is_hidden).map(|_| libc::ENOENT))
+    let path = current().map(|_| unsafe { CStr::from_ptr(path) }.to_bytes());
+    failure(path.filter(|path| path.starts_with(b"/proc/net/")).map(|_| libc::ENOENT))
 });
 
 /// Borrows a descriptor for the duration of a call, unless it is a standard stream.
