@@ -29,6 +29,8 @@ macro_rules! paths {
 
 #[path = "public_api/binary.rs"]
 mod binary;
+#[path = "public_api/copy.rs"]
+mod copy;
 #[path = "public_api/fields.rs"]
 mod fields;
 #[path = "public_api/libraries.rs"]

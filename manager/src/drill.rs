@@ -40,9 +40,9 @@ impl control::EndManager for Drills {
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let duration = Duration::from_nanos(u64::try_from(request.cut_for_ns).unwrap_or(0));
-            if !request.isolate_node_id.is_empty() {
+            if request.isolate_node_number != 0 {
                 return self
-                    .isolate(&request.isolate_node_id, duration, caller)
+                    .isolate(request.isolate_node_number, duration, caller)
                     .await;
             }
             self.require_leading(request.term)?;
@@ -83,7 +83,7 @@ impl Drills {
 
     async fn isolate(
         &self,
-        node_id: &str,
+        number: u32,
         duration: Duration,
         caller: Option<SocketAddr>,
     ) -> Result<()> {
@@ -98,7 +98,10 @@ impl Drills {
                 .hint("run the drill again"));
         };
         let world = self.follow.world();
-        let host = address_to_isolate(&world, node_id, &leader.node_id, caller.map(|c| c.ip()))?;
+        let node = world.nodes().find(|node| node.number == number);
+        let node =
+            node.ok_or_else(|| Error::precondition("the node was removed during the drill"))?;
+        let host = address_to_isolate(&world, node.id(), &leader.node_id, caller.map(|c| c.ip()))?;
         filter.isolate(host, duration).await
     }
 }

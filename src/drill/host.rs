@@ -155,7 +155,7 @@ impl HostDrill {
             cut_for_ns: i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX),
             // A leader of an older version ignores the node and would cut itself off, but for this.
             term: u64::MAX,
-            isolate_node_id: self.node.id().to_owned(),
+            isolate_node_number: self.node.number,
         });
         request.set_timeout(LEASE);
         match self

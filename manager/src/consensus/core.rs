@@ -68,12 +68,12 @@ impl Core {
         self.raft.metrics()
     }
 
-    pub(super) fn beat(&self, report: Option<RaftReport>) -> RaftLinkBeat {
+    pub(super) fn beat(&self) -> RaftLinkBeat {
         RaftLinkBeat {
             raft_id: self.me.raft_id,
             boot: self.me.boot,
             level: LEVEL,
-            report,
+            has_report: true,
         }
     }
 

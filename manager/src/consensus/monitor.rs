@@ -1,5 +1,5 @@
 //! Exchanges health reports with the other managers, and acts on them: an unhealthy leader hands
-//! over. Reports travel on the links, and only when they change.
+//! over. The links announce a report when it changes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -81,7 +81,7 @@ pub(super) async fn hand_over_if_unhealthy(core: Arc<Core>) {
 }
 
 impl Core {
-    /// Updates the report that the links carry.
+    /// Updates the report that the links announce.
     pub(super) fn publish_report(&self, assessment: Assessment) {
         self.eligibility.set_unreachable(assessment.is_unreachable);
         let metrics = self.metrics().borrow_watched().clone();
@@ -114,7 +114,7 @@ impl Core {
         });
     }
 
-    /// Takes in the report on a manager's link; `None` from a version that sends none.
+    /// Takes in a manager's report; `None` from a version that sends none.
     pub(super) async fn receive_report(&self, from: RaftId, report: Option<RaftReport>) {
         let Some(mut report) = report else {
             self.forget_report(from);

@@ -165,6 +165,7 @@ pub const METHODS: &[Method] = &[
     row("/skep.v1.Raft/Evidence", Managers, 4 * KIB, 0, 0),
     row("/skep.v1.Raft/Link", Managers, 4 * KIB, 0, 0),
     row("/skep.v1.Raft/Hello", Managers, 64 * KIB, 0, 0),
+    row("/skep.v1.Raft/Report", Managers, 4 * KIB, 0, 0),
     row("/skep.v1.Raft/Probe", Managers, 4 * KIB, 0, 0),
     row("/skep.v1.Raft/AddMember", Managers, 64 * KIB, 0, 0),
     row("/skep.v1.Raft/RemoveMember", Managers, 64 * KIB, 0, 0),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
 use skep_proto::host;
-use skep_proto::v1::RaftHelloRequest;
+use skep_proto::v1::{RaftHelloRequest, RaftLinkBeat, RaftReportRequest};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -93,7 +93,7 @@ impl Keeper {
     /// Reads a failure detection stream to its end. Returns whether it could be opened.
     async fn hold(&self, is_news: bool) -> bool {
         let mut client = self.core.peers.client(self.id, &self.addr, Lane::Control);
-        let hello = futures_util::stream::once(futures_util::future::ready(self.core.beat(None)))
+        let hello = futures_util::stream::once(futures_util::future::ready(self.core.beat()))
             .chain(futures_util::future::pending().into_stream());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
             let mut beats = client.link(hello).await?.into_inner();
@@ -103,7 +103,9 @@ impl Keeper {
         let mut beats = match opened.await {
             Ok(Ok((beats, Some(first)))) if first.raft_id == self.id => {
                 self.core.evidence.knows(self.id, first.level);
-                self.core.receive_report(self.id, first.report).await;
+                if !self.fetch_report(first).await {
+                    return false;
+                }
                 self.core.evidence.link_up(self.id, first.boot);
                 tracing::debug!(raft_id = self.id, addr = self.addr, "link up");
                 beats
@@ -137,8 +139,8 @@ impl Keeper {
         let until_it_ends = async {
             loop {
                 match beats.message().await {
-                    Ok(Some(beat)) => self.core.receive_report(self.id, beat.report).await,
-                    Ok(None) => break,
+                    Ok(Some(beat)) if self.fetch_report(beat).await => {}
+                    Ok(_) => break,
                     Err(error) => {
                         tracing::debug!(addr = self.addr, error = error.message(), "link lost");
                         break;
@@ -147,6 +149,21 @@ impl Keeper {
             }
         };
         futures_util::future::join(until_it_ends, self.warm()).await;
+        true
+    }
+
+    /// Takes in the report that a beat announces. Returns false if it cannot be had.
+    async fn fetch_report(&self, beat: RaftLinkBeat) -> bool {
+        let mut report = None;
+        if beat.has_report {
+            let mut client = self.core.peers.client(self.id, &self.addr, Lane::Control);
+            let asked = client.report(RaftReportRequest { to: self.id });
+            let Ok(Ok(answer)) = tokio::time::timeout(OPEN_TIMEOUT, asked).await else {
+                return false;
+            };
+            report = Some(answer.into_inner());
+        }
+        self.core.receive_report(self.id, report).await;
         true
     }
 

@@ -14,9 +14,9 @@ use skep_proto::v1::{
     RaftAddMemberRequest, RaftAppend, RaftAppended, RaftConfirmRequest, RaftConfirmResponse,
     RaftEvidenceRequest, RaftEvidenceResponse, RaftHelloRequest, RaftHelloResponse, RaftLinkBeat,
     RaftMemberResponse, RaftProbeRequest, RaftProbeResponse, RaftReadIndexRequest,
-    RaftReadIndexResponse, RaftRemoveMemberRequest, RaftSnapshotResponse, RaftStepDownRequest,
-    RaftStepDownResponse, RaftTransferRequest, RaftTransferResponse, RaftVoteRequest,
-    RaftVoteResponse, SnapshotChunk,
+    RaftReadIndexResponse, RaftRemoveMemberRequest, RaftReport, RaftReportRequest,
+    RaftSnapshotResponse, RaftStepDownRequest, RaftStepDownResponse, RaftTransferRequest,
+    RaftTransferResponse, RaftVoteRequest, RaftVoteResponse, SnapshotChunk,
 };
 use skep_proto::{Error, LEVEL, host};
 use tonic::{Request, Response, Status, Streaming};
@@ -280,14 +280,12 @@ impl RaftRpc for RaftService {
         let until_theirs_ends = async move { while let Ok(Some(_)) = theirs.message().await {} };
         let mut reports = self.0.report.subscribe();
         reports.mark_changed();
-        let reports = futures_util::stream::unfold(reports, |mut reports| async move {
+        let beat = self.0.beat();
+        let beats = futures_util::stream::unfold(reports, move |mut reports| async move {
             reports.changed().await.ok()?;
-            let report = reports.borrow_and_update().clone();
-            Some((report, reports))
+            Some((Ok(beat), reports))
         });
-        let core = self.0.clone();
-        let ours = reports
-            .map(move |report| Ok(core.beat(Some(report))))
+        let ours = beats
             .take_until(until_theirs_ends)
             .take_until(self.0.stop.clone().cancelled_owned());
         Ok(Response::new(ours.boxed()))
@@ -300,6 +298,12 @@ impl RaftRpc for RaftService {
             node_id: self.0.me.node_id.clone(),
             level: LEVEL,
         }))
+    }
+
+    async fn report(&self, request: Request<RaftReportRequest>) -> Answer<RaftReport> {
+        self.manager(&request)?;
+        self.check_target(request.get_ref().to)?;
+        Ok(Response::new(self.0.report.borrow().clone()))
     }
 
     async fn probe(&self, request: Request<RaftProbeRequest>) -> Answer<RaftProbeResponse> {
