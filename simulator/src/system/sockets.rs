@@ -25,13 +25,15 @@ thread_local! {
     static LOOPED: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
 }
 
+type Waiters = Vec<oneshot::Sender<()>>;
+
 /// Network and threads of all hosts.
 pub struct Platform {
     /// Port of the newest listener for each address. Each gets another, as turmoil has no
     /// `SO_REUSEADDR`.
     ports: RefCell<(BTreeMap<SocketAddr, u16>, u16)>,
     /// Work in progress, by the time at which it is done and its host.
-    working: RefCell<BTreeMap<(Millis, usize), Vec<oneshot::Sender<()>>>>,
+    working: RefCell<BTreeMap<(Millis, usize), Waiters>>,
     /// Longest duration of blocking work on hosts with a slow disk.
     pub slow: RefCell<BTreeMap<usize, Millis>>,
     dice: RefCell<Dice>,
