@@ -100,7 +100,7 @@ async fn a_sole_voter_that_lost_writes_starts_only_by_force() {
 
         let opened = disk.open_with(true, Arc::default()).unwrap();
         assert_eq!(opened.store.last_log_id().unwrap().unwrap().index, 48);
-        opened.store.force_alone(1, Member::default()).unwrap();
+        opened.store.force_alone(1, Member::default(), 0).unwrap();
         drop(opened);
         disk.wait_closed();
         assert!(!disk.open().unwrap().lost_writes);
