@@ -40,9 +40,13 @@ impl Faults {
         match fault.kind {
             Kind::Kill => swarm.kill(host, checkers),
             Kind::KillAtWrite | Kind::PowerLossAtWrite => {
-                let most = self.dice.choose([10, 40, 120]);
-                let calls = self.dice.roll(most);
-                disk::with(host, |disk| disk.calls_left = Some(calls));
+                let (most, syncs_only) =
+                    self.dice
+                        .choose([(10, true), (30, true), (10, false), (80, false)]);
+                disk::with(host, |disk| {
+                    disk.calls_left = Some(self.dice.roll(most));
+                    disk.counts_syncs_only = syncs_only;
+                });
             }
             Kind::Terminate => swarm.hosts[host].terminate(),
             Kind::PowerLoss | Kind::Blackout => {

@@ -22,6 +22,8 @@ pub struct Disk {
     pub is_full: bool,
     /// Number of writes and syncs that the host's process has left before it dies.
     pub calls_left: Option<u64>,
+    /// Whether only syncs count towards that.
+    pub counts_syncs_only: bool,
     /// Whether the process has died. Its code runs on to the end of the turn, without effect.
     pub is_dead: bool,
 }
@@ -75,10 +77,12 @@ pub fn is_dead(host: usize) -> bool {
 }
 
 /// Counts a call towards the death of the process. Returns whether it is dead.
-fn dies(host: usize) -> bool {
+fn dies(host: usize, is_sync: bool) -> bool {
     with(host, |disk| {
-        disk.is_dead |= disk.calls_left == Some(0);
-        disk.calls_left = disk.calls_left.and_then(|left| left.checked_sub(1));
+        if is_sync || !disk.counts_syncs_only {
+            disk.is_dead |= disk.calls_left == Some(0);
+            disk.calls_left = disk.calls_left.and_then(|left| left.checked_sub(1));
+        }
         disk.is_dead
     })
 }
@@ -88,7 +92,7 @@ pub(super) fn before_write(fd: BorrowedFd<'_>, at: Option<u64>, length: usize) -
     let host = super::current()?;
     let mut file = File::from(fd.try_clone_to_owned().ok()?);
     let metadata = file.metadata().ok().filter(fs::Metadata::is_file)?;
-    if dies(host) {
+    if dies(host, false) {
         return Some(libc::EIO);
     }
     let (size, length) = (metadata.len(), length as u64);
@@ -136,7 +140,7 @@ fn is_appending(fd: BorrowedFd<'_>) -> bool {
 
 /// Makes the writes to a file durable, or returns an `errno`.
 pub(super) fn sync(fd: BorrowedFd<'_>) -> Option<i32> {
-    if super::current().is_some_and(dies) {
+    if super::current().is_some_and(|host| dies(host, true)) {
         return Some(libc::EIO);
     }
     let file = File::from(fd.try_clone_to_owned().ok()?);

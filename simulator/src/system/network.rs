@@ -19,6 +19,8 @@ const EPHEMERAL_MIN: u16 = 32_768;
 /// How long data may stay unacknowledged, as clients and servers set `TCP_USER_TIMEOUT`.
 const CLIENT_TIMEOUT: Millis = 5 * SECOND;
 const SERVER_TIMEOUT: Millis = 15 * SECOND;
+/// Time after which TCP keepalive notices that the other side has gone without a word.
+const KEEPALIVE: Millis = 25 * SECOND;
 /// Delay of a packet that was lost: Linux's minimum retransmission timeout.
 const RETRANSMISSION: Millis = 200;
 /// Size of socket buffers, bytes.
@@ -55,6 +57,8 @@ pub struct Network {
     stacks: EnterGuard,
     ids: Vec<HostId>,
     flows: BTreeMap<Flow, VecDeque<InFlight>>,
+    /// Half-open connections, each with the time and the reset that ends it.
+    half_open: VecDeque<(Millis, Packet)>,
     /// By the number of the fault that causes each.
     pub impairments: BTreeMap<u64, Vec<Impairment>>,
     pub powered_off: BTreeSet<usize>,
@@ -87,6 +91,7 @@ impl Network {
             stacks: net.enter(),
             ids,
             flows: BTreeMap::new(),
+            half_open: VecDeque::new(),
             impairments: BTreeMap::new(),
             powered_off: BTreeSet::new(),
             dice,
@@ -133,6 +138,10 @@ impl Network {
     /// Delivers the packets that are due, and calls `wake` for each host that has something to read.
     /// Returns when the next packet is due.
     pub fn deliver(&mut self, mut wake: impl FnMut(usize)) -> Option<Millis> {
+        while let Some((_, reset)) = self.half_open.pop_front_if(|(at, _)| *at <= now()) {
+            wake(host_at(reset.dst));
+            self.stacks.deliver(reset);
+        }
         let mut next = None;
         self.flows.retain(|&(from, to), queue| {
             let mut deliver = |packet: Packet| {
@@ -171,6 +180,8 @@ impl Network {
             }
             if !flags(&first.packet).syn || flags(&first.packet).ack {
                 deliver(reset(other, waiting));
+                self.half_open
+                    .push_back((now() + KEEPALIVE, reset(waiting, other)));
             }
             false
         });
@@ -183,8 +194,10 @@ impl Network {
         for socket in netstat(ip(host)).entries {
             let Some(peer) = socket.peer else { continue };
             self.stacks.deliver(reset(peer, socket.local));
-            if tell {
-                self.send(reset(socket.local, peer));
+            let reset = reset(socket.local, peer);
+            match tell {
+                true => self.send(reset),
+                false => self.half_open.push_back((now() + KEEPALIVE, reset)),
             }
         }
     }
