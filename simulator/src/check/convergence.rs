@@ -59,8 +59,9 @@ pub fn nodes(swarm: &Swarm, checkers: &Checkers, world: &World) -> Result<(), St
             .spec
             .as_ref()
             .is_some_and(|s| s.role() == Role::Manager);
-        let is_member = node.manager.is_some() && crate::lock(&host.node).is_member;
-        if is_wanted != is_member || (is_wanted && checkers.replicas.lags(host)) {
+        let own = crate::lock(&host.node).clone();
+        let signs = [node.manager.is_some(), own.raft_id.is_some(), own.is_member];
+        if signs != [is_wanted; 3] || (is_wanted && checkers.replicas.lags(host)) {
             return Err(format!("{name} should be a working manager: {is_wanted}"));
         }
     }
