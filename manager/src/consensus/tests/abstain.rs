@@ -44,7 +44,9 @@ impl Swarm {
         swarm.start(reverted).await;
         swarm.write("lost").await;
         let (leader, _) = swarm.leader().await;
-        let written = swarm.at(leader).figures().applied;
+        // Raft's metrics may not have the write yet.
+        let applied = *swarm.at(leader).core.published.reached.borrow();
+        let written = applied.unwrap().index;
         for manager in swarm.alive.values() {
             let eligibility = &manager.consensus.core.eligibility;
             let knows = || eligibility.acknowledged(reverted).map(|at| at.index) >= Some(written);

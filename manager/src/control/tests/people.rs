@@ -75,6 +75,7 @@ const TABLE: &[(&str, [bool; 4])] = &[
     ("Raft/Evidence",          [NO; 4]),
     ("Raft/Link",              [NO; 4]),
     ("Raft/Hello",             [NO; 4]),
+    ("Raft/Report",             [NO; 4]),
     ("Raft/Probe",             [NO; 4]),
     ("Raft/AddMember",         [NO; 4]),
     ("Raft/RemoveMember",      [NO; 4]),
