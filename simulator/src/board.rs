@@ -22,7 +22,7 @@ pub enum Phase {
     Chaos,
     /// The faults are over, and an operator asks only for what is possible.
     Healing,
-    /// As many managers are lost as the swarm should survive.
+    /// The largest minority of the managers loses power, and a write must still succeed.
     Proof,
 }
 
