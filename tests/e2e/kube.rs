@@ -19,7 +19,8 @@ pub use cluster::Cluster;
 
 type Story = (&'static str, fn(&Cluster));
 
-/// Stories that run side by side, each with objects of its own, which it removes.
+/// Stories that run side by side, each with objects of its own, which it removes. Workloads of all kinds
+/// share one set of names.
 const TOGETHER: &[Story] = &[
     ("web_app", web_app::story),
     ("rollouts", rollouts::story),
@@ -41,9 +42,10 @@ const TOGETHER: &[Story] = &[
 /// Stories that come after the others, because they would disturb them or need what these leave.
 const ALONE: &[Story] = &[
     ("top", nodes::measured),
+    // Removes the pod that `containers` has left, whose emptyDir would make kubectl refuse a drain.
+    ("adoption", containers::adoption),
     ("drain", drain::story),
     ("claims_drained", stateful::drained),
-    ("adoption", containers::adoption),
 ];
 
 /// Runs stories side by side. Returns the names of those that failed.

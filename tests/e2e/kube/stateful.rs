@@ -39,7 +39,7 @@ spec:
 const READER: &str = r#"
 apiVersion: batch/v1
 kind: Job
-metadata: {name: reader}
+metadata: {name: notes}
 spec:
   template:
     spec:
@@ -113,8 +113,8 @@ pub fn story(cluster: &Cluster) {
     let reader = cluster.manifest(&READER.replace("IMAGE", IMAGE));
     cluster.ok(&["apply", "-f", &reader]);
     let complete = "--for=condition=complete";
-    cluster.ok(&["wait", complete, "job/reader", "--timeout=300s"]);
-    assert_eq!(cluster.ok(&["logs", "job/reader"]), "db-1\ndb-1");
+    cluster.ok(&["wait", complete, "job/notes", "--timeout=300s"]);
+    assert_eq!(cluster.ok(&["logs", "job/notes"]), "db-1\ndb-1");
     cluster.ok(&["delete", "-f", &reader]);
 
     cluster.ok(&["delete", "pvc", "-l", "app=db"]);
