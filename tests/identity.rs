@@ -223,6 +223,7 @@ impl Swarm {
         let channel = dial(&self.addr.to_string(), &trust, &DialOptions::default()).await?;
         let request = RenewRequest {
             csr_pem: request_pem(),
+            saved_trust: None,
         };
         let renewed = IdentityClient::new(channel).renew(request).await?;
         Ok(renewed.into_inner().role())
@@ -366,6 +367,7 @@ async fn a_repeated_request_makes_one_node_and_a_stolen_one_gets_no_certificate_
     let refused = client
         .renew(RenewRequest {
             csr_pem: request_pem(),
+            saved_trust: None,
         })
         .await
         .unwrap_err();
@@ -437,6 +439,29 @@ async fn a_removed_node_is_refused_at_once() {
 #[tokio::test]
 async fn the_root_is_exchanged_while_everybody_goes_on_talking() {
     exchange(RotateRootCa::default()).await;
+}
+
+#[tokio::test]
+async fn a_node_trusts_a_new_root_only_once_it_has_saved_it() {
+    let swarm = Swarm::found(None).await;
+    let joined = swarm.join(&swarm.tokens().worker).await.unwrap();
+    let data_dir = tempfile::tempdir().unwrap();
+    let obstacle = data_dir.path().join("certificates");
+    std::fs::write(&obstacle, "").unwrap();
+    let renewer = swarm.renewer(&joined.files.credentials().unwrap(), &data_dir);
+    let begin = begin_rotation(&swarm.single.cluster(), &RotateRootCa::default()).unwrap();
+    swarm.single.verb(Verb::RotateRootCa(begin)).unwrap();
+    let both = swarm.single.cluster().root_ca.unwrap();
+    let is_recorded = || swarm.single.node(&joined.node_id).cert_trust == both.trust_digest();
+
+    renewer.renew_now(None);
+    until("saving fails", || renewer.trouble().borrow().is_some()).await;
+    assert!(!is_recorded());
+
+    std::fs::remove_file(&obstacle).unwrap();
+    until("the new root is recorded", is_recorded).await;
+    let saved = CertificateFiles::load(data_dir.path()).unwrap().unwrap();
+    assert_eq!(saved.root_pem, both.trusted_pem());
 }
 
 #[tokio::test]

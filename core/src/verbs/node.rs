@@ -158,8 +158,8 @@ fn stored(manager: ManagerStatus) -> ManagerStatus {
     }
 }
 
-/// Records the certificate that a node is about to receive. Fails if it was issued for
-/// roots that are not trusted any more, or for a role that the node should not have.
+/// Records the certificate that a node is about to receive. Fails if it would record
+/// roots that are not trusted any more, or a role that the node should not have.
 pub(super) fn certificate_issued(
     context: &Context<'_>,
     verb: &CertificateIssued,
@@ -174,7 +174,7 @@ pub(super) fn certificate_issued(
     };
     let object = format!("node {}", resolve::node_name(node));
     let again = "renew the certificate again";
-    if cluster.is_some_and(|c| trust_digest(c) != verb.trust) {
+    if verb.trust != node.cert_trust && cluster.is_some_and(|c| trust_digest(c) != verb.trust) {
         return Err(Error::precondition(
             "the trusted roots changed while the certificate was made",
         )

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use skep_proto::transport::Peer;
+use skep_proto::transport::{Peer, PeerRole};
 use skep_proto::v1::{
     Hello, LeaderMessage, NodeDescription, Notice, Role, TaskReport, WorkerMessage, leader_message,
     notice, worker_message,
@@ -21,6 +21,8 @@ use super::pace::Pace;
 use super::reign::Reign;
 use super::roster::{Member, Session};
 use super::{claim, rollback, statuses};
+use crate::identity::wanted_role;
+use crate::state::World;
 
 /// Timeout for the worker's hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -119,6 +121,9 @@ async fn serve(
             .map(|d| completed(&reign.shared.follow.world(), &peer.node_id, d)),
     );
     session.claim = (&hello).into();
+    if let Some(role) = missed_role(&reign.shared.follow.world(), peer) {
+        session.mailbox.renew(role);
+    }
     let session = Arc::new(session);
     match member.open(&session, now_ns) {
         None => {
@@ -312,4 +317,11 @@ impl Worker<'_> {
         let verb = self.reign.node_seen(self.node_id, self.session, Vec::new());
         self.reign.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
     }
+}
+
+/// Returns the role that a node should have, if it calls with a certificate for the other. The state
+/// does not show that: the node may have crashed before it saved the certificate that is recorded.
+fn missed_role(world: &World, peer: &Peer) -> Option<Role> {
+    let wanted = wanted_role(world.node(&peer.node_id)?);
+    ((wanted == Role::Manager) != (peer.role == PeerRole::Manager)).then_some(wanted)
 }

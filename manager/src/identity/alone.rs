@@ -75,6 +75,7 @@ fn issue(
         cluster_id: subject.cluster_id,
         role: Role::Manager.into(),
         managers: Vec::new(),
+        confirm: false,
     })
 }
 

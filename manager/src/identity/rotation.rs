@@ -5,7 +5,7 @@
 //!    new root cross-signed by the old one, so that a node that trusts only the old root accepts
 //!    it. Nodes that renew trust both roots. Join tokens change, since they contain the root's
 //!    digest.
-//! 2. When every node has received both roots, [`finish_rotations`] drops the old one. Every node
+//! 2. When every node has saved both roots, [`finish_rotations`] drops the old one. Every node
 //!    renews once more and then trusts only the new root.
 //!
 //! A node that is down delays the second step until it is back or removed.

@@ -105,7 +105,7 @@ impl IdentityService {
             node.cert_not_after_ns
         } else {
             let not_after_ns = now_ns.saturating_add(expiry_ns);
-            self.record(&node, role, cluster, not_after_ns, deadline)
+            self.record(&node, role, trust_digest(cluster), not_after_ns, deadline)
                 .await?;
             not_after_ns
         };
@@ -119,16 +119,41 @@ impl IdentityService {
         self.sign(&world, cluster, &csr, &node, role, not_after_ns)
     }
 
-    async fn renew_checked(&self, csr_pem: &[u8], caller: &Caller) -> Result<IssueResponse> {
+    async fn renew_checked(
+        &self,
+        request: &RenewRequest,
+        caller: &Caller,
+    ) -> Result<IssueResponse> {
         let peer = caller.require(&[PeerRole::Manager, PeerRole::Worker])?;
-        let csr = Csr::parse(csr_pem)?;
+        let csr = Csr::parse(&request.csr_pem)?;
         let deadline = Instant::now() + CALL_TIMEOUT;
         let world = self.follow.fresh_world(deadline).await?;
         authorize(&world, caller, &[PeerRole::Manager, PeerRole::Worker])?;
         let node = world
             .node(&peer.node_id)
             .ok_or_else(|| Error::not_found("node", &peer.node_id))?;
-        self.renewed(&world, &csr, node, deadline).await
+        let cluster = founded(&world)?;
+        let (role, trust) = (wanted_role(node), trust_digest(cluster));
+        // The answer may be lost, or the node unable to save it. If it counted as trusting a new root
+        // all the same, the old one would be dropped, and the node locked out.
+        let is_unsaved = request
+            .saved_trust
+            .as_ref()
+            .is_some_and(|saved| *saved != trust);
+        let confirm = is_unsaved && node.cert_trust != trust;
+        let recorded = if confirm {
+            node.cert_trust.clone()
+        } else {
+            trust
+        };
+        let not_after_ns = now_ns().saturating_add(self.expiry_ns(cluster));
+        self.record(node, role, recorded, not_after_ns, deadline)
+            .await?;
+        let response = self.sign(&world, cluster, &csr, node, role, not_after_ns)?;
+        Ok(IssueResponse {
+            confirm,
+            ..response
+        })
     }
 
     /// Replaces an expired certificate by a short-lived one, with which the node asks for its next one
@@ -153,29 +178,13 @@ impl IdentityService {
         self.sign(&world, cluster, &csr, node, wanted_role(node), not_after_ns)
     }
 
-    /// Issues another certificate to a node, with its present role.
-    async fn renewed(
-        &self,
-        world: &World,
-        csr: &Csr,
-        node: &Node,
-        deadline: Instant,
-    ) -> Result<IssueResponse> {
-        let cluster = founded(world)?;
-        let role = wanted_role(node);
-        let not_after_ns = now_ns().saturating_add(self.expiry_ns(cluster));
-        self.record(node, role, cluster, not_after_ns, deadline)
-            .await?;
-        self.sign(world, cluster, csr, node, role, not_after_ns)
-    }
-
     /// Commits a certificate's expiry before the certificate is returned, so that a removed node is
     /// refused until then.
     async fn record(
         &self,
         node: &Node,
         role: Role,
-        cluster: &Cluster,
+        trust: String,
         not_after_ns: i64,
         deadline: Instant,
     ) -> Result<()> {
@@ -185,7 +194,7 @@ impl IdentityService {
                 node_id: node.id().to_owned(),
                 not_after_ns,
                 role: role.into(),
-                trust: trust_digest(cluster),
+                trust,
             })),
             ..WriteRequest::default()
         };
@@ -219,6 +228,7 @@ impl IdentityService {
             cert_pem,
             root_pem: root.trusted_pem(),
             managers: self.managers(world),
+            confirm: false,
         })
     }
 
@@ -291,9 +301,7 @@ impl Identity for IdentityService {
     ) -> Result<Response<IssueResponse>, Status> {
         let caller = caller(&request)?;
         let _slot = self.slot()?;
-        let renewed = self
-            .renew_checked(&request.into_inner().csr_pem, &caller)
-            .await?;
+        let renewed = self.renew_checked(request.get_ref(), &caller).await?;
         Ok(Response::new(renewed))
     }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use skep_proto::token::root_digest;
 use skep_proto::transport::{
     CERT_BACKDATE_NS, Credentials, DialOptions, PeerRole, Trust, dial, validity_ns,
 };
@@ -86,6 +87,7 @@ impl Renewer {
             own,
             role: role_sender,
             trouble: trouble_sender,
+            saved_trust: String::new(),
         };
         let task = tokio::spawn(async move {
             tokio::select! {
@@ -157,13 +159,16 @@ struct Work {
     own: Own,
     role: watch::Sender<Role>,
     trouble: watch::Sender<Option<Error>>,
+    /// Digest of the roots that this process last saved with a certificate. The files alone do not
+    /// tell, because a crash may leave new roots beside an old certificate.
+    saved_trust: String,
 }
 
 /// A new certificate.
 struct Renewed {
     role: Role,
-    /// Whether the swarm has recorded it. One that replaces an expired certificate is short-lived, and
-    /// exchanged for a recorded one at once.
+    /// Whether the swarm has recorded all of it. Otherwise it is exchanged at once: it replaces an
+    /// expired certificate and is short-lived, or the swarm waits to hear that new roots were saved.
     is_recorded: bool,
 }
 
@@ -290,7 +295,7 @@ impl Work {
     /// Tries the managers one by one until one renews the certificate. If it has expired and none does,
     /// this host's own manager may. `asked_for`: how long that has been tried. One that `is_new`
     /// counts as valid, because this host's clock may be far ahead.
-    async fn renew(&self, asked_for: Duration, is_new: bool) -> Result<Renewed> {
+    async fn renew(&mut self, asked_for: Duration, is_new: bool) -> Result<Renewed> {
         let has_expired = !is_new && self.has_expired();
         let mut failed = Error::unavailable("no manager is known to ask");
         for addr in self.managers.in_order(is_new || has_expired) {
@@ -300,7 +305,7 @@ impl Work {
                     let role = self.take(&key, &response)?;
                     return Ok(Renewed {
                         role,
-                        is_recorded: !has_expired,
+                        is_recorded: !has_expired && !response.confirm,
                     });
                 }
                 // The swarm has decided; another manager would say the same.
@@ -349,7 +354,10 @@ impl Work {
         } else {
             let trust = Trust::Credentials(self.credentials.clone());
             let mut client = IdentityClient::new(dial(addr, &trust, &options).await?);
-            let mut request = tonic::Request::new(RenewRequest { csr_pem });
+            let mut request = tonic::Request::new(RenewRequest {
+                csr_pem,
+                saved_trust: Some(self.saved_trust.clone()),
+            });
             request.set_timeout(CALL_TIMEOUT);
             tokio::time::timeout(CALL_TIMEOUT, client.renew(request)).await
         };
@@ -357,7 +365,7 @@ impl Work {
     }
 
     /// Saves and uses the certificate that was issued for `key`.
-    fn take(&self, key: &KeyRequest, response: &IssueResponse) -> Result<Role> {
+    fn take(&mut self, key: &KeyRequest, response: &IssueResponse) -> Result<Role> {
         let files = key.issued(response)?;
         // A certificate that cannot be saved still serves this process. The one on disk is older
         // but valid, and the next renewal tries to save again.
@@ -372,7 +380,9 @@ impl Work {
             *now = role;
             changed
         });
-        saved.map(|()| role)
+        saved?;
+        self.saved_trust = root_digest(&files.root_pem);
+        Ok(role)
     }
 }
 

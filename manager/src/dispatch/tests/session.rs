@@ -282,6 +282,23 @@ async fn workers_hear_of_managers_and_of_certificates_to_renew() {
 }
 
 #[tokio::test]
+async fn a_node_that_lost_the_certificate_of_its_promotion_is_told_to_renew() {
+    let manager = Manager::start(Swarm::leading(swarm_of_two())).await;
+    let mut promoted = node("n1");
+    promoted.spec.as_mut().unwrap().role = Role::Manager.into();
+    promoted.set_role(Role::Manager);
+    manager.swarm.change([put(promoted)]);
+
+    let (mut worker, _) = Worker::open(&manager, "n1").await;
+
+    let Message::Notice(notice) = worker.next().await else {
+        panic!("no notice");
+    };
+    assert_eq!(notice.kind(), notice::Kind::RenewCertificate);
+    assert_eq!(notice.role(), Role::Manager);
+}
+
+#[tokio::test]
 async fn a_session_that_does_not_begin_with_a_hello_is_refused() {
     let manager = Manager::start(Swarm::leading(swarm_of_two())).await;
     let mut client = manager.dial("n1").await;
