@@ -42,7 +42,7 @@ impl Forward {
     pub async fn write(
         &self,
         leader: &Leader,
-        request: &WriteRequest,
+        request: WriteRequest,
         deadline: Instant,
     ) -> Result<WriteResponse> {
         let Connection {
@@ -51,7 +51,7 @@ impl Forward {
         let mut client = ControlClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let mut request = tonic::Request::new(request.clone());
+        let mut request = tonic::Request::new(request);
         // The leader's timeout is slightly shorter, so that its error still reaches the
         // caller.
         let left = deadline.saturating_duration_since(Instant::now());

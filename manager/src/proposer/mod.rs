@@ -107,10 +107,16 @@ impl Proposer {
             }
             return self.execute(request, deadline).await;
         }
-        match &leadership.leader {
-            Some(leader) => self.forward.write(leader, request, deadline).await,
-            None => Err(Error::unavailable("no manager leads at the moment")),
-        }
+        let Some(leader) = &leadership.leader else {
+            return Err(Error::unavailable("no manager leads at the moment"));
+        };
+        // Valid in this term only. Otherwise a stalled leader could pass the request on to its
+        // successor, after that has refused the retry and the caller was told so.
+        let request = WriteRequest {
+            term: leadership.term,
+            ..request.clone()
+        };
+        self.forward.write(leader, request, deadline).await
     }
 
     /// Executes a write as the leader. An answer without a log entry, such as a refusal, stands only

@@ -3,6 +3,7 @@
 use skep_proto::transport::FORWARDED_METADATA;
 
 use super::*;
+use crate::proposer::{Propose, Proposer};
 
 #[tokio::test]
 async fn a_forwarded_write_goes_no_further() {
@@ -50,6 +51,29 @@ async fn a_forwarded_write_goes_no_further() {
         .map(|(r, forwarded)| (r.reference.as_str(), *forwarded))
         .collect();
     assert_eq!(as_asked, [("web", true), (id.as_str(), false)]);
+}
+
+#[tokio::test]
+async fn a_forwarded_write_is_valid_only_in_the_term_of_its_leader() {
+    struct Follower;
+    impl Propose for Follower {
+        fn propose(&self, _: Transaction, _: u64) -> BoxFuture<'_, Result<Arc<Applied>>> {
+            panic!("a follower proposes nothing")
+        }
+    }
+    let (leader, follower) = (lab().await, lab().await);
+    let mut known = leads(&leader.founding.node_id, false);
+    known.leader.as_mut().unwrap().addr = leader.addr.clone();
+    follower.memory.leadership.send_replace(known.clone());
+    let own = &leader.founding;
+    let credentials = Credentials::from_pem(&own.cert_pem, &own.key_pem, &own.root_pem).unwrap();
+    let (follow, shutdown) = (follower.memory.clone(), follower.shutdown.clone());
+    let proposer = Proposer::start(follow, Arc::new(Follower), credentials, shutdown);
+
+    let written = proposer.write(create("web"), Instant::now() + WAIT);
+    written.await.unwrap();
+
+    assert_eq!(leader.memory.written.lock().unwrap()[0].term, known.term);
 }
 
 fn forwarded_logs(request: LogsRequest) -> tonic::Request<LogsRequest> {
