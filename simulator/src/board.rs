@@ -1,6 +1,6 @@
 //! State that the simulator's parts share, outside the simulated network.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use skep_core::state::World;
@@ -9,6 +9,7 @@ use skep_proto::v1::Explanation;
 use skep_proto::v1::write_request::Verb;
 
 use crate::check::history::History;
+use crate::engine::Engine;
 use crate::system::Millis;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,8 +34,17 @@ pub struct Board {
     pub world: Arc<World>,
     /// The clients' certificate.
     pub credentials: Option<Credentials>,
-    /// Node ids of the hosts that exist; any other node is of a host that was reinstalled.
-    pub node_ids: Vec<String>,
+    /// Digest of the root that has issued it.
+    pub root_digest: String,
+    /// Name and certificate of a context that is there to be revoked.
+    pub guest: Option<(String, Credentials)>,
+    /// Engines by node id, which is empty while a host joins. Any other node is of a host that was
+    /// reinstalled.
+    pub engines: BTreeMap<String, Engine>,
+    /// Requests that give up the data of a volume and were not refused, by their ids.
+    pub waivers: BTreeMap<String, Waiver>,
+    /// Names and sizes of the backups that are complete.
+    pub backups: BTreeSet<(String, u64)>,
     /// Requests that faults ask an operator to make.
     pub errands: VecDeque<Verb>,
     pub history: History,
@@ -44,6 +54,13 @@ pub struct Board {
     pub explanations: Vec<Explanation>,
     /// Revision of the image that the followed tag refers to.
     pub pushed: u64,
+}
+
+/// An operator's consent to the loss of a volume's data.
+pub struct Waiver {
+    pub volume: String,
+    /// Version of the state that has the change, once that is known.
+    pub version: Option<u64>,
 }
 
 pub type Shared = Arc<Mutex<Board>>;

@@ -134,7 +134,7 @@ impl Host {
         let has_power = !network.powered_off.contains(&self.index);
         network.disconnect(self.index, has_power);
         disk::with(self.index, |disk| {
-            (disk.is_dead, disk.calls_left) = (true, None);
+            (disk.is_dead, disk.calls_left, disk.awaits_snapshot) = (true, None, false);
         });
         network.enter(self.index);
         system::enter(self.index, self.clock);

@@ -193,6 +193,7 @@ impl Swarm {
                 self.unfenced_at[host.index] = Some(now());
             }
         }
-        lock(&self.board).node_ids = self.nodes().iter().map(Host::node_id).collect();
+        let engines = self.nodes().iter().map(|h| (h.node_id(), h.engine.clone()));
+        lock(&self.board).engines = engines.collect();
     }
 }

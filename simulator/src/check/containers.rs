@@ -8,9 +8,9 @@ use skep_proto::v1::{Assignment, PortMode, TaskState, UpdateOrder, VolumeKind};
 
 use crate::engine::{Start, Writes, mounted};
 use crate::host::Host;
-use crate::story;
 use crate::swarm::Swarm;
 use crate::system::{Millis, SECOND, now};
+use crate::{lock, story};
 
 /// Time after a fault within which a host may still run tasks that the swarm has given up.
 const AFTERMATH: Millis = 20 * SECOND;
@@ -23,6 +23,8 @@ const ONE_PER_SLOT: &str = "no slot runs twice beyond its policy";
 pub struct Containers {
     /// Writes to each volume with a single copy that the managers have seen.
     acknowledged: BTreeMap<String, Writes>,
+    /// Tasks whose writes an operator has given up, by volume.
+    waived: BTreeMap<String, Writes>,
     /// Since when each slot has had several containers, by service and slot.
     overlaps: BTreeMap<(String, u64), Millis>,
     /// Services that have ever been told to start new tasks first.
@@ -54,6 +56,14 @@ fn fenced(task: &Assignment) -> BTreeSet<String> {
     volumes.map(|name| format!("volume {name}")).collect()
 }
 
+/// Whether the newest state still wants one replica. A container knows only how it was created.
+fn has_one_replica(swarm: &Swarm, service_id: &str) -> bool {
+    let managers = swarm.hosts.iter().filter_map(Host::manager);
+    let world = managers.map(|m| m.world()).max_by_key(|w| w.version());
+    let service = world.as_ref().and_then(|world| world.service(service_id));
+    service.is_none_or(|service| service.replicas() <= 1)
+}
+
 impl Containers {
     pub fn check_start(&self, swarm: &Swarm, host: usize, start: &Start) {
         if !start.container.is_main() {
@@ -63,6 +73,11 @@ impl Containers {
         let (host, task) = (&swarm.hosts[host], &*start.container.assignment);
         let name = format!("{} on {}", start.container.name(), host.name());
         for (volume, found) in &start.found {
+            let waivers = &lock(&swarm.board).waivers;
+            let is_pending = waivers.values().any(|waiver| waiver.volume == *volume);
+            if is_pending || self.is_waived(volume, &task.task_id) {
+                continue;
+            }
             let expected = self.acknowledged.get(volume).into_iter().flatten();
             if let Some(lost) = expected.clone().find(|write| !found.contains(*write)) {
                 let what = format!("{name} finds volume {volume} without the write of {lost}");
@@ -101,7 +116,9 @@ impl Containers {
                     story::fail(ONE_PER_SLOT, format!("{} overlap, with stop-first", both()));
                 }
                 let can_fence = swarm.can_fence(other_host.index) && swarm.can_fence(host.index);
-                if let Some(volume) = shared(fenced, !may_overlap && can_fence) {
+                if let Some(volume) = shared(fenced, !may_overlap && can_fence)
+                    && has_one_replica(swarm, &task.service_id)
+                {
                     story::fail("a fence holds", format!("{} write to {volume}", both()));
                 }
             }
@@ -111,6 +128,7 @@ impl Containers {
     pub fn observe(&mut self, swarm: &Swarm) {
         let world = swarm.world();
         self.acknowledge(&world);
+        self.waive(swarm, &world);
         for service in world.services() {
             let specs = service.spec.iter();
             let mut configs = specs.flat_map(|spec| spec.update.iter().chain(&spec.rollback));
@@ -153,9 +171,34 @@ impl Containers {
         for task in world.tasks().map(|task| &**task).filter(running) {
             let volumes = task.volumes.iter();
             for name in volumes.filter(|name| task.is_live() && is_single(name)) {
-                let writes = self.acknowledged.entry(name.clone()).or_default();
-                writes.insert(task.id().to_owned());
+                if !self.is_waived(name, task.id()) {
+                    let writes = self.acknowledged.entry(name.clone()).or_default();
+                    writes.insert(task.id().to_owned());
+                }
             }
+        }
+    }
+
+    fn is_waived(&self, volume: &str, task_id: &str) -> bool {
+        self.waived.get(volume).is_some_and(|w| w.contains(task_id))
+    }
+
+    /// Stops expecting the writes that operators have given up by now.
+    fn waive(&mut self, swarm: &Swarm, world: &World) {
+        let waivers = &mut lock(&swarm.board).waivers;
+        let is_applied = |version| version <= world.version();
+        for (_, waiver) in waivers.extract_if(.., |_, w| w.version.is_some_and(is_applied)) {
+            let mut writes = self.acknowledged.remove(&waiver.volume).unwrap_or_default();
+            // A host that has not heard of it may still start a task on the copy that was given up.
+            let current = world.volume(&waiver.volume).and_then(|v| v.current());
+            let left_behind = world.tasks().filter(|task| {
+                task.volumes.contains(&waiver.volume)
+                    && !task.node_id.is_empty()
+                    && current.is_none_or(|copy| copy.node_id != task.node_id)
+            });
+            writes.extend(left_behind.map(|task| task.id().to_owned()));
+            self.waived.entry(waiver.volume).or_default().extend(writes);
+            story::count("volumes given up");
         }
     }
 }

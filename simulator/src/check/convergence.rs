@@ -14,6 +14,13 @@ use crate::swarm::Swarm;
 pub fn check(swarm: &Swarm, checkers: &Checkers) -> Result<(), String> {
     let world = swarm.world();
     nodes(swarm, checkers, &world)?;
+    let root = world
+        .cluster()
+        .and_then(|c| c.root_ca.clone())
+        .unwrap_or_default();
+    if !root.previous_pem.is_empty() || root.digest != crate::lock(&swarm.board).root_digest {
+        return Err("the rotation of the root CA has not ended".to_owned());
+    }
     let mut by_service = BTreeMap::<String, Vec<(usize, Container)>>::new();
     let mut running = BTreeSet::new();
     for host in &swarm.hosts {

@@ -1,6 +1,7 @@
 //! The checkers. They compare what clients were told and what the managers record with what the
 //! simulated hosts really do, and call none of the code that decides.
 
+mod backups;
 mod containers;
 pub mod convergence;
 mod explain;
@@ -30,6 +31,7 @@ impl Checkers {
     pub fn observe(&mut self, swarm: &Swarm) {
         self.replicas.observe(swarm);
         self.containers.observe(swarm);
+        backups::observe(swarm);
         self.explain.observe(swarm, &self.replicas);
     }
 

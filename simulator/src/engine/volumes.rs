@@ -79,6 +79,17 @@ impl Volumes {
 }
 
 impl State {
+    /// Replaces a volume with a backup from before its first write. Returns whether that was possible.
+    pub fn restore(&mut self, name: &str) -> bool {
+        if self.condition != Condition::Up || self.refuse_if_used(name, true).is_err() {
+            return false;
+        }
+        self.volumes.0.entry(name.to_owned()).or_default().writes = Writes::new();
+        self.report_volumes();
+        story::count("volumes restored");
+        true
+    }
+
     /// Fails if a container mounts the volume; only one that runs counts if `running`.
     fn refuse_if_used(&self, name: &str, running: bool) -> Result<()> {
         let mut users = self.containers.values();

@@ -46,6 +46,12 @@ impl Faults {
         let share = dice.choose([15, 35, 70]);
         let mut kinds: Vec<_> = KINDS.into_iter().filter(|_| dice.percent(share)).collect();
         kinds.push(dice.choose(KINDS));
+        if dice.percent(10) {
+            // These wait for undisturbed managers, which the others would rarely leave them.
+            let needs_calm = |kind| matches!(kind, Kind::OldDisk | Kind::LostTail | Kind::Clone);
+            kinds.retain(|(_, part, _)| matches!(part, Part::Engine | Part::Nothing));
+            kinds.extend(KINDS.into_iter().filter(|(kind, ..)| needs_calm(*kind)));
+        }
         Self {
             longest_gap: dice.choose([1, 3, 8]) * SECOND,
             dice,
@@ -201,7 +207,9 @@ impl Faults {
                 match fault.part {
                     Part::Process => {
                         host.is_paused = false;
-                        disk::with(index, |disk| disk.calls_left = None);
+                        disk::with(index, |disk| {
+                            (disk.calls_left, disk.awaits_snapshot) = (None, false);
+                        });
                         swarm.boot(index)?;
                     }
                     Part::Clock => host.clock.skew_ms -= fault.jump_ms,

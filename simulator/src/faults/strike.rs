@@ -40,12 +40,17 @@ impl Faults {
         match fault.kind {
             Kind::Kill => swarm.kill(host, checkers),
             Kind::KillAtWrite | Kind::PowerLossAtWrite => {
-                let (most, syncs_only) =
-                    self.dice
-                        .choose([(10, true), (30, true), (10, false), (80, false)]);
+                let awaits_snapshot = self.dice.percent(40);
+                let (most, syncs_only) = match awaits_snapshot {
+                    true => self.dice.choose([(4, true), (8, false)]),
+                    false => self
+                        .dice
+                        .choose([(10, true), (30, true), (10, false), (80, false)]),
+                };
                 disk::with(host, |disk| {
                     disk.calls_left = Some(self.dice.roll(most));
                     disk.counts_syncs_only = syncs_only;
+                    disk.awaits_snapshot = awaits_snapshot;
                 });
             }
             Kind::Terminate => swarm.hosts[host].terminate(),

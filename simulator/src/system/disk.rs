@@ -24,6 +24,8 @@ pub struct Disk {
     pub calls_left: Option<u64>,
     /// Whether only syncs count towards that.
     pub counts_syncs_only: bool,
+    /// Whether the count begins only with the next write to a snapshot of the manager's state.
+    pub awaits_snapshot: bool,
     /// Whether the process has died. Its code runs on to the end of the turn, without effect.
     pub is_dead: bool,
 }
@@ -79,7 +81,7 @@ pub fn is_dead(host: usize) -> bool {
 /// Counts a call towards the death of the process. Returns whether it is dead.
 fn dies(host: usize, is_sync: bool) -> bool {
     with(host, |disk| {
-        if is_sync || !disk.counts_syncs_only {
+        if (is_sync || !disk.counts_syncs_only) && !disk.awaits_snapshot {
             disk.is_dead |= disk.calls_left == Some(0);
             disk.calls_left = disk.calls_left.and_then(|left| left.checked_sub(1));
         }
@@ -92,6 +94,10 @@ pub(super) fn before_write(fd: BorrowedFd<'_>, at: Option<u64>, length: usize) -
     let host = super::current()?;
     let mut file = File::from(fd.try_clone_to_owned().ok()?);
     let metadata = file.metadata().ok().filter(fs::Metadata::is_file)?;
+    let path = format!("/proc/self/fd/{}", fd.as_raw_fd());
+    if with(host, |disk| disk.awaits_snapshot) && is_snapshot(&path) {
+        with(host, |disk| disk.awaits_snapshot = false);
+    }
     if dies(host, false) {
         return Some(libc::EIO);
     }
@@ -106,7 +112,6 @@ pub(super) fn before_write(fd: BorrowedFd<'_>, at: Option<u64>, length: usize) -
     }
     let mut disks = disks();
     if !disks.dirty.contains_key(&metadata.ino()) {
-        let path = format!("/proc/self/fd/{}", fd.as_raw_fd());
         let file = File::options().read(true).write(true).open(path).ok()?;
         disks.serial += 1;
         let dirty = Dirty {
@@ -130,6 +135,10 @@ pub(super) fn before_write(fd: BorrowedFd<'_>, at: Option<u64>, length: usize) -
         size_before: size,
     });
     None
+}
+
+fn is_snapshot(link: &str) -> bool {
+    fs::read_link(link).is_ok_and(|path| path.parent().is_some_and(|p| p.ends_with("snapshots")))
 }
 
 #[allow(unsafe_code)]

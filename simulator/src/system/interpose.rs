@@ -91,10 +91,11 @@ replace!(fallocate, fallocate64 = fn(fd: c_int, mode: c_int, at: off_t, length: 
     Some(0)
 });
 
+// Other threads see no free space. Otherwise RocksDB's would resume a store after ENOSPC, in real time.
 replace!(statvfs, statvfs64 = fn(path: *const c_char, found: *mut libc::statvfs) -> c_int {
-    current().map(|host| unsafe {
+    Some(unsafe {
         const BLOCKS: u64 = 10 << 20;
-        let free = if disk::is_full(host) { 0 } else { BLOCKS / 2 };
+        let free = if current().is_none_or(disk::is_full) { 0 } else { BLOCKS / 2 };
         found.write(std::mem::zeroed());
         let found = &mut *found;
         (found.f_bsize, found.f_frsize, found.f_blocks) = (4096, 4096, BLOCKS);

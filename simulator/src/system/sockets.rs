@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
 use skep_proto::host::{Pending, SimulatedListener, SimulatedStream, Simulation, Stream};
+use skep_proto::transport::DEFAULT_PORT;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use turmoil_net::shim::tokio::net::{TcpListener, TcpStream};
@@ -19,6 +20,8 @@ use crate::dice::Dice;
 
 /// First of the ports that listeners really have.
 const PORT_MIN: u16 = 10_000;
+/// Port that every host forwards to its manager's, so that a manager can be given another address.
+pub const FORWARDED_PORT: u16 = 2378;
 
 thread_local! {
     /// Hosts that have sent something to themselves, which no wire sees.
@@ -84,7 +87,10 @@ impl Platform {
 
 impl Simulation for Platform {
     fn connect(&self, addr: &str) -> Pending<io::Result<Box<dyn SimulatedStream>>> {
-        let addr = addr.parse::<SocketAddr>().map(|addr| {
+        let addr = addr.parse::<SocketAddr>().map(|mut addr| {
+            if addr.port() == FORWARDED_PORT {
+                addr.set_port(DEFAULT_PORT);
+            }
             let port = self.ports.borrow().0.get(&addr).copied();
             SocketAddr::new(addr.ip(), port.unwrap_or(addr.port()))
         });

@@ -3,20 +3,24 @@
 use skep_core::state::World;
 use skep_core::testing::{self, SECOND};
 use skep_proto::objects::Identified;
+use skep_proto::transport::DEFAULT_PORT;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    ChangeVolume, Companion, CompanionKind, ContainerSpec, CreateJoinToken, FailureAction,
-    HealthCheck, HoldSlot, Kind, Mount, MountType, MoveVolumeRequest, PruneFiles, PruneNetworks,
-    RaiseLevel, ReplaceTask, Replicated, ScaleService, Scaling, ServiceSpec, UpdateCluster,
-    VolumeKind, change_volume, service_spec::Mode,
+    BackupSchedule, Companion, CompanionKind, ContainerSpec, CreateJoinToken, FailureAction,
+    HealthCheck, HoldSlot, Kind, Mount, MountType, MoveManager, PruneFiles, PruneNetworks,
+    RaiseLevel, RemoveJoinToken, ReplaceTask, Replicated, RotateRootCa, RunBackup, ScaleService,
+    Scaling, ServiceSpec, UpdateCluster, VolumeKind, service_spec::Mode,
 };
 
-use super::requests;
+use super::{requests, volumes};
 use crate::dice::Dice;
 use crate::engine::registry::FOLLOWED_IMAGE;
 use crate::engine::{CRASHING_IMAGE, INIT};
+use crate::system::sockets::FORWARDED_PORT;
 
 const IMAGE: &str = "alpine:3";
+/// Public key for backups, which are not encrypted here.
+const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
 
 /// Returns a request for another service.
 pub fn create(world: &World, dice: &mut Dice) -> Verb {
@@ -36,27 +40,13 @@ pub fn create(world: &World, dice: &mut Dice) -> Verb {
 pub fn act(world: &World, dice: &mut Dice) -> Option<Verb> {
     let services: Vec<_> = world.services().collect();
     let service = dice.pick(&services).copied();
-    Some(match dice.roll(30) {
+    Some(match dice.roll(36) {
         0..4 => {
             let mut spec = service?.spec.clone()?;
             add_feature(dice, &mut spec);
             requests::update(service?, Some(spec))
         }
-        4..7 => {
-            let volumes: Vec<_> = world.volumes().collect();
-            let nodes: Vec<_> = world.nodes().collect();
-            let volume = dice.pick(&volumes)?;
-            let request = MoveVolumeRequest {
-                id: format!("move{}", dice.roll(1 << 30)),
-                name: volume.name.clone(),
-                from: volume.current()?.node_id.clone(),
-                to: dice.pick(&nodes)?.id().to_owned(),
-            };
-            Verb::ChangeVolume(ChangeVolume {
-                name: volume.name.clone(),
-                action: Some(change_volume::Action::Move(request)),
-            })
-        }
+        4..7 | 12 | 13 => volumes::act(world, dice)?,
         7 => {
             let tasks: Vec<_> = world.tasks().filter(|task| task.is_live()).collect();
             let task = dice.pick(&tasks)?.id().to_owned();
@@ -69,11 +59,17 @@ pub fn act(world: &World, dice: &mut Dice) -> Option<Verb> {
             for_ns: 3 * SECOND,
             ..HoldSlot::default()
         }),
-        9 => {
+        9 | 14 => {
             let cluster = world.cluster()?;
             let mut spec = cluster.spec.clone()?;
             spec.preemption = dice.percent(50);
             spec.task_history_limit = Some(dice.choose([1, 2, 5]));
+            spec.backup = dice.percent(80).then(|| BackupSchedule {
+                cron: "* * * * *".to_owned(),
+                recipients: vec![RECIPIENT.to_owned()],
+                command: "cat".to_owned(),
+                ..BackupSchedule::default()
+            });
             Verb::UpdateCluster(UpdateCluster {
                 version: cluster.meta().version,
                 spec: Some(spec),
@@ -100,9 +96,26 @@ pub fn act(world: &World, dice: &mut Dice) -> Option<Verb> {
             service: service?.name().to_owned(),
             replicas: 0,
         }),
+        15 => Verb::RunBackup(RunBackup::default()),
+        16 => {
+            let managers: Vec<_> = world.managers().collect();
+            let node = dice.pick(&managers)?;
+            let (ip, _) = node.manager.as_ref()?.addr.rsplit_once(':')?;
+            Verb::MoveManager(MoveManager {
+                node: node.id().to_owned(),
+                addr: format!(
+                    "{ip}:{}",
+                    dice.choose([DEFAULT_PORT, FORWARDED_PORT, FORWARDED_PORT])
+                ),
+            })
+        }
+        17 if dice.percent(50) => Verb::RotateRootCa(RotateRootCa::default()),
+        17 => Verb::RemoveJoinToken(RemoveJoinToken {
+            token: dice.pick(&world.cluster()?.labelled_tokens)?.id.clone(),
+        }),
         _ => match requests::act(world, dice)? {
             Verb::CreateService(_) => create(world, dice),
-            // It gives up data, which the checkers would have to be told.
+            // An older form of abandoning volumes, which does not name them for the checkers.
             Verb::UpdateService(update) if !update.reset_homes.is_empty() => return None,
             verb => verb,
         },

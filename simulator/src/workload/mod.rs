@@ -1,13 +1,15 @@
-//! The swarm's clients, which share a host that no fault strikes: operators, users of registers, and one
-//! who keeps asking what is wrong.
+//! The swarm's clients, which share a host that no fault strikes: operators, users of registers, a guest,
+//! and one who keeps asking what is wrong.
 
 mod features;
+mod guest;
 mod operator;
 mod registers;
 /// The random requests of the planner's own simulation.
 #[path = "../../../core/tests/simulation/operator.rs"]
 #[allow(clippy::unwrap_used)]
 mod requests;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -15,13 +17,14 @@ use std::time::Duration;
 
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
 use skep_proto::v1::control_client::ControlClient;
+use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ExplainRequest, WriteRequest, WriteResponse};
 use skep_proto::{Code, Error, Result};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use crate::board::{Phase, Shared};
+use crate::board::{Phase, Shared, Waiver};
 use crate::dice::Dice;
 use crate::lock;
 use crate::system::{Millis, now};
@@ -52,6 +55,7 @@ pub async fn run(board: Shared, mut dice: Dice) {
     for number in 0..REGISTER_USERS {
         tokio::spawn(registers::run(client(format!("r{number}"))));
     }
+    tokio::spawn(guest::run(client("g".to_owned())));
     explain(client("e".to_owned())).await;
 }
 
@@ -116,6 +120,33 @@ impl Client {
             Ok(answer) => Ok(answer?.into_inner()),
             Err(_) => Err(Error::new(Code::Timeout, "no answer")),
         }
+    }
+
+    /// Sends a request once, and records any data that it gives up.
+    async fn send(&mut self, verb: Verb) -> Result<WriteResponse> {
+        let request_id = self.unique();
+        if let Some(volume) = volumes::given_up(&verb).map(str::to_owned) {
+            let waiver = Waiver {
+                volume,
+                version: None,
+            };
+            lock(&self.board).waivers.insert(request_id.clone(), waiver);
+        }
+        let request = WriteRequest {
+            request_id: request_id.clone(),
+            verb: Some(verb),
+            ..WriteRequest::default()
+        };
+        let answer = self.write(request).await;
+        let waivers = &mut lock(&self.board).waivers;
+        match (&answer, waivers.get_mut(&request_id)) {
+            (Ok(response), Some(waiver)) => waiver.version = Some(response.version),
+            (Err(error), _) if matches!(error.code(), Code::Precondition | Code::NotFound) => {
+                waivers.remove(&request_id);
+            }
+            _ => {}
+        }
+        answer
     }
 
     async fn write(&mut self, request: WriteRequest) -> Result<WriteResponse> {

@@ -1,16 +1,19 @@
 //! Operators. During the faults they ask for anything; afterwards one of them takes back what cannot
 //! be fulfilled.
 
+use std::collections::BTreeMap;
+
 use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    Availability, RemoveNode, Role, SetStopped, SteerUpdate, UpdateNode, WriteRequest,
-    steer_update, update_status,
+    Availability, RemoveNode, Role, SetStopped, SteerUpdate, UpdateNode, steer_update,
+    update_status,
 };
 
-use super::{Client, features, requests};
+use super::{Client, features, requests, volumes};
 use crate::board::Phase;
+use crate::engine::Engine;
 use crate::{lock, outline, story};
 
 pub(super) async fn run(mut client: Client, heals: bool) {
@@ -31,11 +34,13 @@ pub(super) async fn run(mut client: Client, heals: bool) {
                 let verb = (0..10).find_map(|_| features::act(&world, &mut client.dice));
                 verb.into_iter().collect()
             }
-            Phase::Healing if heals => remedies(&world, &lock(&client.board).node_ids),
+            Phase::Healing if heals => remedies(&world, &lock(&client.board).engines),
             _ => Vec::new(),
         };
         for verb in verbs {
-            send(&mut client, &world, verb).await;
+            if let Some(next) = send(&mut client, &world, verb).await {
+                send(&mut client, &world, next).await;
+            }
         }
         match client.phase() {
             Phase::Chaos => client.pause(50, longest_pause).await,
@@ -44,32 +49,28 @@ pub(super) async fn run(mut client: Client, heals: bool) {
     }
 }
 
-async fn send(client: &mut Client, world: &World, verb: Verb) {
+/// Sends a request. Returns the one that must follow it, if any.
+async fn send(client: &mut Client, world: &World, verb: Verb) -> Option<Verb> {
     let what = outline::request(world, &verb);
-    let kind = what.split(' ').next().unwrap_or_default().to_owned();
-    let request = WriteRequest {
-        request_id: client.unique(),
-        verb: Some(verb),
-        ..WriteRequest::default()
-    };
-    match client.write(request).await {
-        Ok(_) => {
-            story::count(&format!("verb: {kind}"));
-            tracing::info!("{what}");
-        }
-        Err(error) => tracing::info!("{what}: {error}"),
-    }
+    let kind = what.split(' ').next().unwrap_or_default();
+    let answer = client.send(verb.clone()).await;
+    let response = answer
+        .inspect_err(|error| tracing::info!("{what}: {error}"))
+        .ok()?;
+    story::count(&format!("verb: {kind}"));
+    tracing::info!("{what}");
+    volumes::recover(&client.board, &verb, &response.related)
 }
 
-/// Returns the requests after which every service can run. `hosts`: the ids of the nodes that exist.
-fn remedies(world: &World, hosts: &[String]) -> Vec<Verb> {
+/// Returns the requests after which every service can run. `hosts`: the nodes that exist, by id.
+fn remedies(world: &World, hosts: &BTreeMap<String, Engine>) -> Vec<Verb> {
     let mut verbs = Vec::new();
     for node in world.nodes() {
         let mut spec = node.spec.clone().unwrap_or_default();
         let (id, version) = (node.id().to_owned(), node.meta().version);
-        if !hosts.contains(&id) {
+        if !hosts.contains_key(&id) {
             // A host that is joining has a node before it knows the id.
-            if !hosts.contains(&String::new()) && spec.role() == Role::Worker {
+            if !hosts.contains_key("") && spec.role() == Role::Worker {
                 let force = true;
                 verbs.push(Verb::RemoveNode(RemoveNode { node: id, force }));
             }

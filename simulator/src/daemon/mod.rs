@@ -1,6 +1,9 @@
 //! The process of a node. It assembles a manager and a worker, and follows the node's role, as
 //! `src/daemon` does on a real host.
 
+mod backups;
+mod contexts;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,10 +13,9 @@ use std::time::{Duration, Instant};
 use skep_manager::identity::{FoundOptions, found};
 use skep_manager::keys::{self, Found, ManagerKeys};
 use skep_manager::manager::{Config, Manager};
-use skep_proto::transport::{Credentials, DEFAULT_PORT, Origin};
+use skep_proto::transport::{Credentials, DEFAULT_PORT};
 use skep_proto::v1::{
-    Availability, GenericResource, IssueOperatorRequest, ManagerPeer, ManagerStatus, Notice, Role,
-    WriteRequest, notice,
+    Availability, GenericResource, ManagerPeer, ManagerStatus, Notice, Role, WriteRequest, notice,
 };
 use skep_proto::{Error, Result};
 use skep_worker::identity::{CertificateFiles, Keeper, Managers, Renewer, join};
@@ -41,6 +43,8 @@ pub struct Node {
     pub id: String,
     pub raft_id: Option<u64>,
     pub is_member: bool,
+    /// Address at which the others were told to reach its manager, if not the usual one.
+    pub moved_to: Option<String>,
     /// Addresses of the managers when the host joined.
     pub seeds: Vec<String>,
     pub manager: Weak<Manager>,
@@ -82,13 +86,17 @@ impl Daemon {
 
     async fn run_node(&self, terminate: &CancellationToken) -> Result<()> {
         let keeper = Keeper::new(self.folder.clone());
-        let mut manager = None;
+        let mut founding = None;
         if lock(&self.node).id.is_empty() {
-            manager = self.enter(&keeper).await?;
+            founding = self.enter(&keeper).await?;
         }
         let files = keeper.load(&[])?;
         let files = files.ok_or_else(|| Error::internal("the certificates are gone"))?;
         let credentials = files.credentials()?;
+        let manager = match founding {
+            Some(request) => Some(self.found(&credentials, request).await?),
+            None => None,
+        };
         let (seeds, name) = (lock(&self.node).seeds.clone(), story::host_name(self.host));
         let folder = self.folder.join("worker");
         let mut config = WorkerConfig::new(folder, name, "", credentials.clone(), seeds.clone());
@@ -116,14 +124,15 @@ impl Daemon {
         tokio::select! {
             () = terminate.cancelled() => {}
             () = self.follow_role(&mut active, renewer.role()) => {}
+            () = self.issue_contexts() => {}
             () = follow_notices(worker.notices(), &renewer) => {}
         }
         let _ = tokio::join!(active.stop_manager(), worker.stop(STOP_TIMEOUT));
         Ok(())
     }
 
-    /// Creates the swarm on the first host, and joins it on the others.
-    async fn enter(&self, keeper: &Keeper) -> Result<Option<Arc<Manager>>> {
+    /// Joins the swarm. On the first host, returns the request that creates it instead.
+    async fn enter(&self, keeper: &Keeper) -> Result<Option<WriteRequest>> {
         let description = without_engine(&story::host_name(self.host), "");
         let world = lock(&self.board).world.clone();
         let Some(tokens) = world.cluster().and_then(|c| c.join_tokens.clone()) else {
@@ -143,7 +152,7 @@ impl Daemon {
             };
             keeper.save(&files)?;
             self.remember(founding.node_id, vec![cluster_addr(self.host).to_string()]);
-            return self.found(&files, founding.request).await.map(Some);
+            return Ok(Some(founding.request));
         };
         let managers = world.managers().filter_map(|node| node.manager.as_ref());
         let addrs: Vec<String> = managers.map(|manager| manager.addr.clone()).collect();
@@ -164,22 +173,14 @@ impl Daemon {
         Ok(None)
     }
 
-    async fn found(&self, files: &CertificateFiles, request: WriteRequest) -> Result<Arc<Manager>> {
-        let manager = self.open_manager(&files.credentials()?).await?;
+    async fn found(
+        &self,
+        credentials: &Credentials,
+        request: WriteRequest,
+    ) -> Result<Arc<Manager>> {
+        let manager = self.open_manager(credentials).await?;
         manager.found(request, deadline()).await?;
         lock(&self.node).is_member = true;
-        let request = IssueOperatorRequest {
-            name: "client".to_owned(),
-            ..IssueOperatorRequest::default()
-        };
-        let (control, origin) = (manager.control(), Origin::default());
-        let issued = control.issue_context(&request, &origin, deadline()).await?;
-        let files = CertificateFiles {
-            cert_pem: issued.cert_pem,
-            key_pem: issued.key_pem,
-            root_pem: issued.root_pem,
-        };
-        lock(&self.board).credentials = Some(files.credentials()?);
         Ok(manager)
     }
 
@@ -199,6 +200,7 @@ impl Daemon {
     async fn follow_role(&self, active: &mut Active, mut role: watch::Receiver<Role>) {
         loop {
             let wanted = *role.borrow_and_update();
+            self.follow_addr(active);
             if let Err(error) = self.take_role(active, wanted).await {
                 tracing::warn!(%error, ?wanted, "cannot take this node's role yet");
                 sleep(RETRY_PAUSE).await;
@@ -219,6 +221,17 @@ impl Daemon {
                     sleep(RETRY_PAUSE).await;
                 }
             }
+        }
+    }
+
+    fn follow_addr(&self, active: &Active) {
+        let Some(world) = active.manager.as_ref().map(|manager| manager.world()) else {
+            return;
+        };
+        let mut node = lock(&self.node);
+        let listed = world.node(&node.id).and_then(|own| own.manager.as_ref());
+        if let Some(own) = listed.filter(|own| Some(own.raft_id) == node.raft_id) {
+            node.moved_to = Some(own.addr.clone());
         }
     }
 
@@ -290,13 +303,16 @@ impl Daemon {
             raft_id: node.raft_id.unwrap_or_default(),
             node_id: node.id,
             listen: cluster_addr(self.host),
-            advertise_addr: cluster_addr(self.host).to_string(),
+            advertise_addr: node
+                .moved_to
+                .unwrap_or_else(|| cluster_addr(self.host).to_string()),
             credentials: credentials.clone(),
             force_new_cluster: false,
             cert_expiry_ns: None,
             end: mpsc::channel(1).0,
         })
         .await?;
+        manager.back_up_to(Arc::new(backups::Archive(self.board.clone())));
         lock(&self.node).manager = Arc::downgrade(&manager);
         Ok(manager)
     }

@@ -1,0 +1,27 @@
+//! The destination of the swarm's scheduled backups. It keeps their names and sizes.
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryStreamExt};
+use skep_manager::backups::{Backup, Destination};
+use skep_proto::Result;
+
+use crate::board::Shared;
+use crate::{lock, story};
+
+pub struct Archive(pub Shared);
+
+impl Destination for Archive {
+    fn write(&self, mut backup: Backup) -> BoxFuture<'_, Result<u64>> {
+        let written = async move {
+            let mut bytes = 0;
+            while let Some(part) = backup.content.try_next().await? {
+                bytes += part.data.len() as u64;
+                skep_proto::host::spawn_blocking(|| ()).await.ok();
+            }
+            story::count("backups written");
+            lock(&self.0).backups.insert((backup.name, bytes));
+            Ok(bytes)
+        };
+        written.boxed()
+    }
+}
