@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use skep_proto::v1::RaftLogId;
 use skep_proto::{Result, host};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::convert::{log_id_in, log_id_out};
 use super::core::{Core, stopped};
@@ -32,6 +32,8 @@ pub(super) struct Eligibility {
     /// Highest committed entry that each member is known to have had on its disk. Only in memory.
     acknowledged: Mutex<BTreeMap<RaftId, LogId>>,
     abstains: watch::Sender<bool>,
+    /// Asks for a comparison of the present log with what this manager has acknowledged.
+    doubt: Notify,
     /// Whether a quorum of the other managers cannot connect to this one.
     unreachable: AtomicBool,
 }
@@ -42,6 +44,7 @@ impl Eligibility {
             me,
             acknowledged: Mutex::default(),
             abstains: watch::Sender::new(lost_writes),
+            doubt: Notify::new(),
             unreachable: AtomicBool::new(false),
         }
     }
@@ -87,12 +90,28 @@ impl Eligibility {
     }
 
     /// Abstains if this manager's log ends at `last`, before an entry that it has `acknowledged`.
-    pub(super) fn compare(&self, acknowledged: LogId, last: Option<LogId>) {
+    fn compare(&self, acknowledged: LogId, last: Option<LogId>) {
         self.record(self.me, acknowledged);
         if Some(acknowledged) > last {
             self.abstains
                 .send_if_modified(|abstains| !std::mem::replace(abstains, true));
         }
+    }
+
+    /// Takes in what a voter knows this manager to have `acknowledged`. Returns whether votes count for
+    /// a request that was made with a log that ended at `last`.
+    ///
+    /// A request that lacks the entry may just be old: its answer can arrive after this manager has
+    /// won, or followed another. So only the present log shows whether writes were lost.
+    pub(super) fn counts_votes(&self, acknowledged: Option<LogId>, last: Option<LogId>) -> bool {
+        if let Some(at) = acknowledged {
+            self.record(self.me, at);
+        }
+        let lacks_entries = self.own_position() > last;
+        if lacks_entries {
+            self.doubt.notify_one();
+        }
+        !lacks_entries && !self.abstains()
     }
 
     /// Whether `leader` is older than the lost entries. This manager has then forgotten the vote
@@ -160,9 +179,26 @@ impl Core {
     }
 }
 
+/// Begins abstentions that voters' answers call for, and ends all of them.
+pub(super) async fn recover(core: Arc<Core>) {
+    tokio::select! {
+        () = settle_doubts(&core) => {}
+        () = end_abstentions(&core) => {}
+    }
+}
+
+async fn settle_doubts(core: &Core) {
+    loop {
+        core.eligibility.doubt.notified().await;
+        let own = core.eligibility.acknowledged(core.me.raft_id);
+        // Fails only if consensus has stopped, and then nothing votes.
+        let _ = core.check_log(own.as_ref()).await;
+    }
+}
+
 /// Stores each abstention, so that it outlasts a restart, and ends it once this manager has caught
 /// up.
-pub(super) async fn recover(core: Arc<Core>) {
+async fn end_abstentions(core: &Core) {
     let mut abstains = core.eligibility.watch();
     while abstains.wait_for(|abstains| *abstains).await.is_ok() {
         tracing::warn!(
@@ -199,6 +235,19 @@ mod tests {
         assert!(eligibility.abstains() && !eligibility.may_campaign());
         assert!(eligibility.is_deposed(&Vote::new_committed(2, 1)));
         assert!(!eligibility.is_deposed(&Vote::new_committed(3, 1)));
+    }
+
+    #[test]
+    fn a_late_answer_to_an_old_request_for_votes_begins_no_abstention() {
+        let eligibility = Eligibility::new(2, false);
+        let (asked_with, since) = (Some(entry(1, 10)), Some(entry(2, 11)));
+        assert!(eligibility.counts_votes(asked_with, asked_with));
+
+        assert!(!eligibility.counts_votes(since, asked_with));
+        assert!(!eligibility.counts_votes(None, asked_with));
+
+        assert!(eligibility.may_campaign());
+        assert!(eligibility.counts_votes(since, since));
     }
 
     #[test]

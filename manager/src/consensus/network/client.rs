@@ -141,12 +141,11 @@ impl PeerClient {
             return Ok(VoteResponse::new(Vote::new(0, 0), None, false));
         }
         let response = ask.await?;
-        if let Some(acknowledged) = &response.acknowledged {
-            eligibility.compare(log_id_in(acknowledged), request.last_log_id);
-        }
+        let acknowledged = response.acknowledged.as_ref().map(log_id_in);
+        let counts = eligibility.counts_votes(acknowledged, request.last_log_id);
         Ok(VoteResponse {
             vote: required_vote(response.vote.as_ref()).map_err(garbled)?,
-            vote_granted: response.granted && !eligibility.abstains(),
+            vote_granted: response.granted && counts,
             last_log_id: response.last.as_ref().map(log_id_in),
         })
     }
