@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use skep_proto::v1::{TaskState, TaskStatus};
+use skep_proto::v1::{Assignment, MountType, TaskState, TaskStatus};
 
-use super::{Container, Machine};
+use super::{Container, GRACE_NS_DEFAULT, Machine};
 use crate::runtime::Phase;
 
 /// Status message while a fenced container stops.
@@ -25,7 +25,25 @@ impl Fenced {
     }
 }
 
+/// Whether a task from disk must not start before a leader has assigned it again. While this node was
+/// away, the task may have been replaced, and its volumes may have got their data elsewhere.
+pub(super) fn needs_leader(assignment: &Assignment, status: &TaskStatus) -> bool {
+    let containers = assignment.spec.iter().flat_map(|spec| &spec.container);
+    let mut mounts = containers.flat_map(|container| &container.mounts);
+    status.state() < TaskState::Running
+        && mounts.any(|mount| mount.r#type() == MountType::Volume && !mount.source.is_empty())
+}
+
 impl Machine {
+    /// Returns the container's stop grace period.
+    pub fn grace_ns(&self) -> i64 {
+        self.assignment
+            .as_ref()
+            .and_then(|a| a.spec.as_ref()?.container.as_ref()?.stop_grace_period_ns)
+            .unwrap_or(GRACE_NS_DEFAULT)
+            .min(self.fenced.map_or(i64::MAX, |fenced| fenced.grace_ns))
+    }
+
     /// Returns how long the task may go on without a leader; `None` if there is no limit, or if it has
     /// ended or is fenced already.
     pub fn fence_after_ns(&self) -> Option<i64> {
@@ -110,6 +128,23 @@ mod tests {
         prepared.fence(7, 1);
         prepared.assign(guarded(TaskState::Running));
         assert_fenced(&mut prepared);
+    }
+
+    #[test]
+    fn a_stored_task_with_a_volume_starts_only_once_a_leader_has_assigned_it_again() {
+        let mut stored = assignment(TaskState::Running);
+        let container = stored.spec.as_mut().unwrap().container.as_mut().unwrap();
+        container.mounts.push(skep_proto::v1::Mount {
+            r#type: MountType::Volume.into(),
+            source: "data".to_owned(),
+            ..Default::default()
+        });
+        let mut machine = Machine::restored(stored.clone(), TaskStatus::default(), false);
+        drive(&mut machine, vec![seen(Phase::Created)]);
+        assert_eq!(machine.next(2), Next::Idle);
+
+        machine.assign(stored);
+        assert_eq!(machine.next(3), Next::Run(Operation::Start));
     }
 
     #[test]

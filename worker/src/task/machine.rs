@@ -90,6 +90,8 @@ pub struct Machine {
     image: Image,
     /// Whether a pull has to wait for the leader's registry credentials, which are not on disk.
     auth_withheld: bool,
+    /// Whether the start has to wait for a leader's assignment; see [`fence::needs_leader`].
+    needs_leader: bool,
     /// Reason why a container that still runs counts as failed.
     failure: Option<String>,
     /// Progress of connection draining before the stop signal.
@@ -138,6 +140,7 @@ impl Machine {
             container,
             image: Image::Assumed,
             auth_withheld: false,
+            needs_leader: false,
             failure: None,
             leaving: Leaving::default(),
             fenced: None,
@@ -158,6 +161,7 @@ impl Machine {
         Self {
             leaving: Leaving::restored(&status),
             fenced: Fenced::restored(&status),
+            needs_leader: fence::needs_leader(&assignment, &status),
             status,
             auth_withheld,
             ..Self::assigned(assignment, true)
@@ -199,15 +203,6 @@ impl Machine {
         }
     }
 
-    /// Returns the container's stop grace period.
-    pub fn grace_ns(&self) -> i64 {
-        self.assignment
-            .as_ref()
-            .and_then(|a| a.spec.as_ref()?.container.as_ref()?.stop_grace_period_ns)
-            .unwrap_or(GRACE_NS_DEFAULT)
-            .min(self.fenced.map_or(i64::MAX, |fenced| fenced.grace_ns))
-    }
-
     /// Returns whether nothing of the task runs or will run, so that its resources can be
     /// released.
     pub fn has_ended(&self) -> bool {
@@ -236,7 +231,7 @@ impl Machine {
             self.container = Container::Unknown;
         }
         self.forget = false;
-        self.auth_withheld = false;
+        (self.auth_withheld, self.needs_leader) = (false, false);
         self.desired = self.desired.max(assignment.desired());
         self.assignment = Some(assignment);
         self.not_before_ns = 0;
@@ -442,7 +437,7 @@ impl Machine {
     }
 
     fn start(&mut self, now_ns: i64) -> Next {
-        if self.is_held || self.desired < TaskState::Running {
+        if self.is_held || self.needs_leader || self.desired < TaskState::Running {
             return Next::Idle;
         }
         self.advance(TaskState::Starting, "starting", now_ns);
