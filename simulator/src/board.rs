@@ -43,6 +43,8 @@ pub struct Board {
     pub engines: BTreeMap<String, Engine>,
     /// Requests that give up the data of a volume and were not refused, by their ids.
     pub waivers: BTreeMap<String, Waiver>,
+    /// Names of the services that operators have asked to rebalance, which starts new tasks first.
+    pub rebalanced: BTreeSet<String>,
     /// Names and sizes of the backups that are complete.
     pub backups: BTreeSet<(String, u64)>,
     /// Requests that faults ask an operator to make.

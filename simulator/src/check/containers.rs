@@ -112,7 +112,8 @@ impl Containers {
                 let is_same_slot = (&theirs.service_id, theirs.slot)
                     == (&task.service_id, task.slot)
                     && (task.slot != 0 || is_local);
-                if is_same_slot && are_calm && !may_overlap && !task.job {
+                let is_moved = lock(&swarm.board).rebalanced.contains(&task.service_name);
+                if is_same_slot && are_calm && !may_overlap && !is_moved && !task.job {
                     story::fail(ONE_PER_SLOT, format!("{} overlap, with stop-first", both()));
                 }
                 let can_fence = swarm.can_fence(other_host.index) && swarm.can_fence(host.index);

@@ -186,7 +186,8 @@ impl Faults {
         fault: &mut Fault,
         host: usize,
     ) -> io::Result<Option<String>> {
-        if !lock(&swarm.hosts[host].node).is_member || !self.are_managers_calm(swarm) {
+        // Cut back to when it was the only manager, the first one rightly refuses to start.
+        if host == 1 || !lock(&swarm.hosts[host].node).is_member || !self.are_managers_calm(swarm) {
             return Ok(None);
         }
         swarm.power_off(host, checkers)?;

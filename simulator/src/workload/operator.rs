@@ -53,6 +53,11 @@ pub(super) async fn run(mut client: Client, heals: bool) {
 async fn send(client: &mut Client, world: &World, verb: Verb) -> Option<Verb> {
     let what = outline::request(world, &verb);
     let kind = what.split(' ').next().unwrap_or_default();
+    if let Verb::RebalanceService(rebalance) = &verb {
+        lock(&client.board)
+            .rebalanced
+            .insert(rebalance.service.clone());
+    }
     let answer = client.send(verb.clone()).await;
     let response = answer
         .inspect_err(|error| tracing::info!("{what}: {error}"))
@@ -70,10 +75,22 @@ fn remedies(world: &World, hosts: &BTreeMap<String, Engine>) -> Vec<Verb> {
         let (id, version) = (node.id().to_owned(), node.meta().version);
         if !hosts.contains_key(&id) {
             // A host that is joining has a node before it knows the id.
-            if !hosts.contains_key("") && spec.role() == Role::Worker {
-                let force = true;
-                verbs.push(Verb::RemoveNode(RemoveNode { node: id, force }));
+            if hosts.contains_key("") {
+                continue;
             }
+            let role = spec.role();
+            spec.set_role(Role::Worker);
+            verbs.push(match role {
+                Role::Worker => Verb::RemoveNode(RemoveNode {
+                    node: id,
+                    force: true,
+                }),
+                Role::Manager => Verb::UpdateNode(UpdateNode {
+                    node: id,
+                    version,
+                    spec: Some(spec),
+                }),
+            });
         } else if spec.availability() != Availability::Active {
             spec.set_availability(Availability::Active);
             verbs.push(Verb::UpdateNode(UpdateNode {
@@ -83,6 +100,7 @@ fn remedies(world: &World, hosts: &BTreeMap<String, Engine>) -> Vec<Verb> {
             }));
         }
     }
+    verbs.extend(world.volumes().filter_map(|v| volumes::remedy(world, v)));
     for service in world.services() {
         let Some(spec) = &service.spec else { continue };
         let (name, modest) = (service.name().to_owned(), features::modest(spec));

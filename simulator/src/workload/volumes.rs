@@ -7,7 +7,7 @@ use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     AbandonVolume, AdoptVolume, BeginRecovery, ChangeVolume, DiscardVolume, MoveVolumeRequest,
-    UseCopy,
+    SwarmVolume, UseCopy, VolumeCopy,
 };
 
 use crate::board::Shared;
@@ -39,6 +39,22 @@ pub fn act(world: &World, dice: &mut Dice) -> Option<Verb> {
             from: volume.current()?.node_id.clone(),
             to: node,
         }),
+    };
+    Some(change(&volume.name, action))
+}
+
+/// Returns what `explain` suggests for a volume whose data is on a node that was removed.
+pub fn remedy(world: &World, volume: &SwarmVolume) -> Option<Verb> {
+    let exists = |copy: &&VolumeCopy| world.node(&copy.node_id).is_some();
+    if exists(&volume.current()?) {
+        return None;
+    }
+    let mut others = volume.copies.iter().filter(exists);
+    let action = match others.find(|copy| copy.state() == State::Outdated) {
+        Some(copy) => Action::UseCopy(UseCopy {
+            node: copy.node_id.clone(),
+        }),
+        None => Action::Abandon(AbandonVolume {}),
     };
     Some(change(&volume.name, action))
 }
