@@ -412,9 +412,10 @@ async fn promotion_and_demotion_come_with_the_renewed_certificate() {
         assert_eq!(due, Some(wanted));
         renewer.renew_now(due);
         until("the role changes", || *role.borrow() == wanted).await;
-        let node = swarm.single.node(&joined.node_id);
-        assert_eq!(node.role(), wanted);
-        assert_eq!(needs_renewal(&swarm.single.cluster(), &node), None);
+        let node = || swarm.single.node(&joined.node_id);
+        assert_eq!(node().role(), wanted);
+        let is_settled = || needs_renewal(&swarm.single.cluster(), &node()).is_none();
+        until("the node confirms its certificate", is_settled).await;
     }
 }
 
