@@ -72,6 +72,11 @@ fn log_filter(text: &str) -> Result<String, tracing_subscriber::filter::ParseErr
 }
 
 fn main() -> ExitCode {
+    // Ends quietly when its output is cut off, as by `head`. Safety: no other thread exists yet.
+    #[allow(unsafe_code)]
+    unsafe {
+        libc::signal(libc::SIGPIPE, libc::SIG_DFL);
+    }
     let args = Args::parse();
     let passed = match args.seed.filter(|_| args.child) {
         Some(seed) => child(seed, &args.log),
