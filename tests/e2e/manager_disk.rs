@@ -22,7 +22,9 @@ fn a_manager_with_a_full_disk_does_not_count_until_there_is_space() {
     lab.create("web", 3, PATIENT);
     let web = lab.until_containers(&[1, 2, 3], "web", 3);
 
-    on_third(r#"dd if=/dev/zero of="$1/filler" bs=4k count=16384 2>/dev/null || true"#);
+    let fill =
+        || on_third(r#"dd if=/dev/zero bs=4k count=16384 >>"$1/filler" 2>/dev/null || true"#);
+    fill();
     for host in [1, 2] {
         eventually(CONVERGE, "explain names the full disk", || {
             let said = lab.skep(host, &["explain"]);
@@ -50,6 +52,8 @@ fn a_manager_with_a_full_disk_does_not_count_until_there_is_space() {
         is_stopped()
     });
     lab.run(&["kill-daemon", "3"]);
+    // Closing the store may have released the space that it had reserved.
+    fill();
     lab.run(&["start-daemon", "3"]);
     eventually(CONVERGE, "the node starts without its manager", is_stopped);
     lab.skep(3, &["swarm", "leave"])
