@@ -6,7 +6,7 @@ use std::process::Command;
 
 /// Add the seed of a violation once that is fixed. It replays that history for as long as the code takes
 /// the same steps, so the fault needs a test of its own as well.
-const SEEDS: [u64; 5] = [1, 2, 360, 1849, 2438];
+const SEEDS: [u64; 6] = [1, 2, 360, 1724, 1849, 2438];
 
 #[test]
 fn fixed_seeds_hold_and_replay_exactly() {

@@ -26,6 +26,8 @@ const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for storing the vote with which a leader resigns.
 const RESIGN_TIMEOUT: Duration = Duration::from_millis(200);
+/// Timeout for one attempt to finish an interrupted change.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum lag, in log entries, at which a learner is made a voter.
 const LAG_MAX: u64 = 100;
 
@@ -211,6 +213,20 @@ impl Core {
             ChangeMembers::RemoveNodes([raft_id].into())
         };
         changed(self.raft.change_membership(change, false).await)
+    }
+
+    /// Returns the voters that end joint consensus, if this manager leads in it: the new ones, or the
+    /// old ones if the change removes this manager, since only a successor does that.
+    fn voters_to_settle_on(&self) -> Option<BTreeSet<RaftId>> {
+        let metrics = self.metrics();
+        let metrics = metrics.borrow_watched();
+        let sets = metrics.membership_config.membership().get_joint_config();
+        if sets.len() < 2 || !metrics.state.is_leader() {
+            return None;
+        }
+        sets.iter()
+            .rfind(|voters| voters.contains(&self.me.raft_id))
+            .cloned()
     }
 
     async fn dial_back(&self, raft_id: RaftId, member: &Member) -> Result<()> {
@@ -410,6 +426,33 @@ impl Core {
                 "the leader did not answer in time",
             )),
         }
+    }
+}
+
+/// Finishes changes that were interrupted between their two steps, by a deadline or a new leader.
+/// Raft stays in joint consensus until then, and needs a majority of the old voters and of the new.
+pub(super) async fn finish_interrupted(core: Arc<Core>) {
+    let mut metrics = core.metrics();
+    loop {
+        if core.voters_to_settle_on().is_none() {
+            if metrics.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        let finish = async {
+            let _turn = core.changing.lock().await;
+            let Some(voters) = core.voters_to_settle_on() else {
+                return Ok(());
+            };
+            tracing::info!(?voters, "finishing an interrupted change of the managers");
+            let change = ChangeMembers::ReplaceAllVoters(voters);
+            changed(core.raft.change_membership(change, false).await)
+        };
+        if let Ok(Err(error)) = tokio::time::timeout(FINISH_TIMEOUT, finish).await {
+            tracing::debug!(%error, "the change of the managers is not finished yet");
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 

@@ -18,7 +18,7 @@ use super::evidence::Evidence;
 use super::network::{Network, Peers, keep_links};
 use super::store::{self, Opened, Published};
 use super::types::{Member, Raft};
-use super::{Config, Consensus, abstain, disk, follow, monitor, pace, reads, takeover};
+use super::{Config, Consensus, abstain, disk, follow, members, monitor, pace, reads, takeover};
 use crate::state::node::newer_term;
 
 /// Threads reserved for consensus.
@@ -101,6 +101,7 @@ pub(super) async fn start(config: Config) -> Result<Consensus> {
     let tasks = [
         abstain::recover(core.clone()).boxed(),
         disk::watch(core.clone()).boxed(),
+        members::finish_interrupted(core.clone()).boxed(),
         monitor::report(core.clone()).boxed(),
         monitor::hand_over_if_unhealthy(core.clone()).boxed(),
     ];

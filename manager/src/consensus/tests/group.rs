@@ -1,11 +1,14 @@
 //! Membership tests: managers join and leave.
 
+use futures_util::FutureExt;
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
 use skep_proto::transport::{DialOptions, Trust, dial};
 use skep_proto::v1::raft_client::RaftClient;
 use skep_proto::v1::{RaftHelloRequest, RaftVote, RaftVoteRequest, RemovedNode};
 use skep_proto::{Code, v1};
 
-use super::{Swarm, by};
+use super::{Swarm, by, until};
 use crate::consensus::types::{PROPOSAL_BYTES_MAX, Raft};
 use crate::seam::Follow;
 
@@ -173,4 +176,33 @@ async fn a_change_that_is_too_large_is_refused_before_it_is_proposed() {
     let error = swarm.at(1).propose(&large, term).await.unwrap_err();
     assert_eq!(error.code(), Code::Exhausted);
     assert_eq!(swarm.at(1).core.vote_and_last().await.unwrap().1, before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_finishes_a_change_that_was_interrupted() {
+    for removes_leader in [false, true] {
+        let swarm = Swarm::of(3).await;
+        let (leader, _) = swarm.leader().await;
+        let follower = leader % 3 + 1;
+        let leaving = if removes_leader { leader } else { follower };
+        let core = &swarm.at(leader).core;
+        let sizes = || -> Vec<usize> {
+            let group = core.metrics().borrow_watched().membership_config.clone();
+            let sets = group.membership().get_joint_config();
+            sets.iter().map(|voters| voters.len()).collect()
+        };
+
+        // A change that is dropped after its first poll takes the first of its two steps.
+        let turn = core.changing.lock().await;
+        let change = ChangeMembers::RemoveVoters([leaving].into());
+        let change = core.raft.change_membership(change, false);
+        assert!(change.now_or_never().is_none());
+        until("joint consensus", || sizes() == [3, 2]).await;
+        drop(turn);
+
+        let voters = if removes_leader { 3 } else { 2 };
+        until("one set of voters", || sizes() == [voters]).await;
+        assert_eq!(swarm.at(leader).members().len(), voters);
+        swarm.write("later").await;
+    }
 }
