@@ -181,7 +181,8 @@ impl Head {
     /// Serializes the head with `Connection: close`, since the client's next request may be for
     /// Skep. All but hop-by-hop fields stay as received.
     pub fn for_engine(&self) -> Vec<u8> {
-        let mut head = format!("{} {} HTTP/1.1\r\n", self.method, self.target).into_bytes();
+        let (method, target, minor) = (&self.method, &self.target, u8::from(self.is_kept));
+        let mut head = format!("{method} {target} HTTP/1.{minor}\r\n").into_bytes();
         for (name, value) in &self.fields {
             if HOP.iter().any(|hop| name.eq_ignore_ascii_case(hop)) {
                 continue;
@@ -252,6 +253,12 @@ mod tests {
         );
         assert_eq!(head.path(), "/v1.41/build");
         assert_eq!(head.method(), "POST");
+    }
+
+    #[test]
+    fn a_client_that_knows_neither_hosts_nor_chunks_keeps_its_version() {
+        let sent = head("GET /images/json HTTP/1.0\r\n\r\n").for_engine();
+        assert!(sent.starts_with(b"GET /images/json HTTP/1.0\r\n"));
     }
 
     #[test]
