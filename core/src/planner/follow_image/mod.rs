@@ -27,6 +27,10 @@ use crate::state::{Nanos, World};
 
 pub(super) use notes::notes;
 
+/// Reasons with which an operator takes an update back.
+pub(crate) const ROLLED_BACK: &str = "manually requested rollback";
+pub(crate) const ABORTED: &str = "update aborted";
+
 /// Maximum look-ups that one pass begins, however many are due.
 const BEGUN_MAX: usize = 8;
 /// Maximum wait after a look-up that failed.
@@ -281,4 +285,27 @@ fn left_behind(service: &Service) -> Option<&str> {
     let left = digest(&from.image)?;
     let is_same_tag = followed_tag(from)? == followed_tag(to)?;
     (is_same_tag && digest(&to.image) != Some(left)).then_some(left)
+}
+
+/// Returns what an operator's update keeps of the last image that was tried. One that the service has
+/// left stays away, unless it failed by itself and the tasks now have other settings.
+pub(crate) fn kept(before: &Service, after: &Service) -> Option<FollowedImage> {
+    let tag = |service: &Service| followed_tag(service.spec.as_ref()?.container()?);
+    let last = before.followed_image.as_ref()?;
+    let is_followed = after.spec.as_ref()?.follow_image_ns > 0 && tag(before) == tag(after);
+    let is_digest = |service| current(service) == Some(last.digest.as_str());
+    let is_brought_back = is_digest(after) && !is_digest(before);
+    let may_run_now = has_failed(last) && before.template_version != after.template_version;
+    let is_kept = is_followed && !last.digest.is_empty() && !is_brought_back && !may_run_now;
+    is_kept.then(|| FollowedImage {
+        // The update may have brought credentials that work.
+        error: String::new(),
+        error_at_ns: 0,
+        ..last.clone()
+    })
+}
+
+/// Whether the image was taken back because its tasks failed, and not by an operator.
+fn has_failed(last: &FollowedImage) -> bool {
+    !["", ROLLED_BACK, ABORTED].contains(&last.failure.as_str())
 }

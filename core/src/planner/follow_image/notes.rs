@@ -3,7 +3,7 @@
 use skep_proto::image::followed_tag;
 use skep_proto::v1::{Service, update_status::State};
 
-use super::current;
+use super::{current, has_failed};
 use crate::planner::explain::span;
 use crate::state::Nanos;
 
@@ -58,8 +58,14 @@ pub fn notes(service: &Service, now: Nanos) -> Vec<String> {
         0 => format!("an update to {digest} was taken back {ago} ago{why}"),
         _ => format!("{tag} moved to {digest} {ago} ago, which was taken back{why}"),
     };
+    let or = match has_failed(&last) {
+        true => " or the tasks' settings change",
+        false => "",
+    };
     notes.push(format!(
-        "{what}: that image is not tried again until the tag moves on or somebody updates the service"
+        "{what}: that image is not tried again until the tag moves on{or}; skep service update \
+         --image {tag} {} installs it",
+        service.name()
     ));
     notes
 }

@@ -191,19 +191,47 @@ fn an_image_that_fails_is_taken_back_and_not_tried_again() {
         let last = lab.world.service("web").unwrap().followed_image.clone();
         assert!(last.unwrap().failure.contains("failed"));
 
-        // Somebody changes the service, with which the image may run.
-        let service = lab.world.service("web").unwrap().clone();
-        let mut spec = service.spec.clone().unwrap();
-        spec.labels.insert("a".to_owned(), "b".to_owned());
-        lab.ok(Verb::UpdateService(UpdateService {
-            service: "web".to_owned(),
-            version: service.meta().version,
-            spec: Some(spec),
-            ..UpdateService::default()
-        }));
-        lab.decide();
-        assert_eq!(answer(&mut lab, &found(2)), 1);
+        update(&mut lab, relabel);
+        assert_eq!(answer(&mut lab, &found(2)), 0, "it would fail again");
+        update(&mut lab, set_variable);
+        assert_eq!(answer(&mut lab, &found(2)), 1, "it may run now");
     }
+}
+
+/// Updates the service as an operator, and lets the update finish.
+fn update(lab: &mut Lab, edit: impl FnOnce(&mut ServiceSpec)) {
+    let service = lab.world.service("web").unwrap().clone();
+    let mut spec = service.spec.clone().unwrap();
+    edit(&mut spec);
+    lab.ok(Verb::UpdateService(UpdateService {
+        service: "web".to_owned(),
+        version: service.meta().version,
+        spec: Some(spec),
+        ..UpdateService::default()
+    }));
+    settle(lab);
+}
+
+fn relabel(spec: &mut ServiceSpec) {
+    spec.labels.insert("a".to_owned(), "b".to_owned());
+}
+
+fn set_variable(spec: &mut ServiceSpec) {
+    let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
+    container.env.push("A=b".to_owned());
+}
+
+#[test]
+fn an_image_that_an_operator_replaced_with_an_older_one_stays_away() {
+    let mut lab = running(|_| {});
+    answer(&mut lab, &found(2));
+    settle(&mut lab);
+    update(&mut lab, |spec| {
+        let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
+        container.image = format!("r.io/web:1@{}", digest_of(1));
+    });
+    assert_eq!(answer(&mut lab, &found(2)), 0);
+    assert_eq!(answer(&mut lab, &found(3)), 1);
 }
 
 #[test]
@@ -226,6 +254,13 @@ fn an_operator_takes_an_image_back_for_good() {
     }));
     settle(&mut lab);
     assert_eq!(state(&lab), Some(State::RollbackCompleted));
+    assert_eq!(answer(&mut lab, &found(2)), 0);
+    update(&mut lab, relabel);
+    assert_eq!(answer(&mut lab, &found(2)), 0);
+    update(&mut lab, |spec| {
+        spec.update.as_mut().unwrap().canary = 0;
+        set_variable(spec);
+    });
     assert_eq!(answer(&mut lab, &found(2)), 0);
     assert_eq!(answer(&mut lab, &found(3)), 1);
 }
