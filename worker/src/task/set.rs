@@ -314,8 +314,15 @@ impl<R: Runtime> Tasks<R> {
                 entry.machine.remove();
             }
         }
-        for assignment in change.put {
+        for mut assignment in change.put {
             let task_id = assignment.task_id.clone();
+            if let Some(entry) = self.entries.get_mut(&task_id)
+                && assignment.spec.is_none()
+            {
+                // The service was removed, but its spec still says how its containers are stopped.
+                assignment.spec = entry.machine.assignment().and_then(|a| a.spec.clone());
+                entry.machine.unlisted();
+            }
             // After the loss of its disk, this host may have containers of newly assigned tasks.
             let maybe_running = change.full && !self.complete;
             self.assign_companions(&assignment, maybe_running);
