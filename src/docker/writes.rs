@@ -8,8 +8,8 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    CreateFile, CreateService, FileSpec, Kind, RemoveFile, RemoveNode, RemoveService, ServiceSpec,
-    UpdateFile, UpdateNode, UpdateService, WriteResponse,
+    ContainerSpec, CreateFile, CreateService, FileSpec, Kind, RemoveFile, RemoveNode,
+    RemoveService, ServiceSpec, UpdateFile, UpdateNode, UpdateService, WriteResponse,
 };
 
 use super::body::{self, Incoming};
@@ -113,11 +113,13 @@ fn set_registry_auth(spec: &mut ServiceSpec, headers: &HeaderMap) -> Result<(), 
     let auth = auth
         .to_str()
         .map_err(|_| ApiError::bad("X-Registry-Auth is no text in base64"))?;
-    let container = spec.task.as_mut().and_then(|task| task.container.as_mut());
-    if let Some(container) = container
-        && !auth.is_empty()
-    {
-        container.registry_auth = auth.to_owned();
+    // The credentials are for the main image, and so for every container from its registry.
+    let registry = |container: &ContainerSpec| skep_proto::registry::registry(&container.image);
+    let main = spec.container().map(registry).filter(|_| !auth.is_empty());
+    for container in spec.task.iter_mut().flat_map(|task| task.containers_mut()) {
+        if Some(registry(container)) == main {
+            auth.clone_into(&mut container.registry_auth);
+        }
     }
     Ok(())
 }

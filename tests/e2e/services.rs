@@ -29,6 +29,25 @@ fn tasks_are_placed_replaced_and_started_again() {
     a_constraint_is_kept_and_an_unplaceable_task_says_why(&lab);
     an_update_replaces_every_task_and_a_rollback_brings_it_back(&lab);
     a_task_that_ends_is_started_again_and_one_that_may_end_is_not(&lab);
+    a_removed_service_stops_within_its_own_grace_period(&lab);
+}
+
+fn a_removed_service_stops_within_its_own_grace_period(lab: &Lab) {
+    // Ends two seconds after the default grace period, unless it is killed.
+    let script = "trap 'sleep 12; exit 7' TERM; while :; do sleep 1; done";
+    let flags = ["--name", "slow", "--stop-grace-period", "2m"];
+    let command = [IMAGE, "sh", "-c", script];
+    lab.ok(1, &[&["service", "create"], &flags[..], &command].concat());
+    let container = lab.until_containers(&[1, 2], "slow", 1).remove(0);
+    lab.ok(1, &["service", "rm", "slow"]);
+    let filter = format!("container={}", container.id);
+    let events = ["events", "--since", "10m", "--until", "0s", "-f", &filter];
+    let died = eventually(CONVERGE, "its container has ended", || {
+        let events = lab.docker(container.host, &events);
+        let died = events.lines().find(|line| line.contains("container die"));
+        died.map(str::to_owned).ok_or_else(|| events.clone())
+    });
+    assert!(died.contains("exitCode=7"), "{died}");
 }
 
 fn a_service_spreads_scales_and_goes(lab: &Lab) {

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::lab::Lab;
+use crate::lab::{IMAGE, Lab};
 use crate::networks::{Answer, ask_within};
 use crate::view::CONVERGE;
 use crate::wait::eventually;
@@ -16,11 +16,16 @@ const IDLE: Duration = Duration::from_secs(120);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn until_idle(lab: &Lab, host: usize) {
-    eventually(IDLE, "no task runs", || {
+    until_listed(lab, host, "web 0/0 (idle)");
+}
+
+/// Waits until `service ls` has a service with these replicas.
+fn until_listed(lab: &Lab, host: usize, wanted: &str) {
+    eventually(IDLE, wanted, || {
         let format = "{{.Name}} {{.Replicas}}";
         let listed = lab.ok(host, &["service", "ls", "--format", format]);
-        let is_idle = listed.lines().any(|line| line == "web 0/0 (idle)");
-        is_idle.then_some(()).ok_or(listed)
+        let is_listed = listed.lines().any(|line| line == wanted);
+        is_listed.then_some(()).ok_or(listed)
     });
 }
 
@@ -109,4 +114,46 @@ fn a_connection_that_no_task_can_take_is_refused_in_time() {
         said.to_string().contains("no connection could start"),
         "{said}"
     );
+}
+
+#[test]
+fn only_unused_services_go_idle_and_their_releases_are_verified() {
+    let Some(lab) = Lab::swarm(2, 1) else { return };
+    lab.ok(1, &["network", "create", "inner"]);
+    let on = |host| format!("node.hostname=={}", lab.name(host));
+    let (first, second) = (on(1), on(2));
+    let idle = "--network inner --scale-min 0 --scale-idle 20s --scale-wake-timeout 20s";
+    let idle: Vec<&str> = idle.split(' ').collect();
+    lab.create("client", 1, &["--network", "inner", "--constraint", &first]);
+    let client = lab.until_containers(&[1], "client", 1).remove(0);
+    let flags = [&idle[..], &["--constraint", &second]].concat();
+    let direct = lab.create_web("direct", 1, &flags);
+    let addr = lab.addr_on(&direct[0], "inner");
+    let visits = format!("for i in $(seq 200); do wget -qO- {addr}; sleep 2; done");
+    lab.docker(1, &["exec", "--detach", &client.id, "sh", "-c", &visits]);
+
+    let script = "echo no licence; exit 3";
+    let create = ["service", "create", "--detach", "--name", "broken"];
+    let command = [IMAGE, "sh", "-c", script];
+    let port = ["--publish", "8081:80", "--replicas", "1"];
+    lab.ok(1, &[&create[..], &idle, &port, &command].concat());
+    lab.create_web("web", 1, &[&idle[..], &["--publish", "8080:80"]].concat());
+
+    until_idle(&lab, 1);
+    until_listed(&lab, 1, "broken 0/0 (idle, last start failed)");
+    assert_eq!(lab.all_containers("direct"), direct, "it is in use");
+    let problems = lab.skep(1, &["explain"]).to_string();
+    assert!(problems.contains("exit (3)"), "{problems}");
+    let logs = lab.ok(1, &["service", "logs", "broken"]);
+    assert!(logs.contains("no licence"), "{logs}");
+
+    let release = ["--entrypoint", "false", "web"];
+    lab.ok(1, &[&["service", "update", "-d"], &release[..]].concat());
+    eventually(IDLE, "the release is rolled back", || {
+        let format = "{{.UpdateStatus.State}}";
+        let state = lab.ok(1, &["service", "inspect", "--format", format, "web"]);
+        let is_back = state.trim() == "rollback_completed";
+        is_back.then_some(()).ok_or(state)
+    });
+    ask_within(&format!("{}:8080", lab.ip(2)), PATIENCE).unwrap();
 }

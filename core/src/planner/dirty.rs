@@ -7,7 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
 use super::absent;
-use crate::state::service::is_singleton;
+use crate::state::service::{is_singleton, sleep};
 use crate::state::volume::{holder, reported_changes, same_but_for_volumes};
 use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup};
 
@@ -307,7 +307,9 @@ fn same_for_slots(before: &Service, after: &Service) -> bool {
         runs.map(|r| (r.iteration, r.ended_at_ns == 0)).collect()
     };
     let waits_for = |s: &Service| s.spec.as_ref().map(|s| s.depends_on.clone());
+    let sleeps = |s: &Service| (sleep::is_asleep(s), sleep::slept_at(s));
     before.is_stopped() == after.is_stopped()
+        && sleeps(before) == sleeps(after)
         && before.job_status == after.job_status
         && runs(before) == runs(after)
         && waits_for(before) == waits_for(after)

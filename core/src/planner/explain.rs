@@ -19,11 +19,11 @@ use super::orchestrate::takes_part;
 use super::schedule::name_of;
 use super::slot::records;
 use super::{
-    depart, explain_crashes, explain_moves, follow_image, hold, jobs, order, restart, slot, survey,
-    update, volume_backups, volumes,
+    depart, explain_crashes, explain_moves, follow_image, hold, jobs, order, restart, sleep, slot,
+    survey, update, volume_backups, volumes,
 };
 use crate::state::node::{LEADER_IN_DOUBT, newer_term};
-use crate::state::service::scaling::hold_ns;
+use crate::state::service::sleep::is_asleep;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Maximum tasks named in one note of an explanation; further ones are only counted.
@@ -125,6 +125,7 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation 
     notes.extend(scaled_note(service, now));
     let backups = volume_backups::notes(world, service, now);
     notes.extend(backups.into_iter().map(note));
+    notes.extend(sleep::failure_note(service, now).map(note));
     notes.extend(idle_note(service));
     if service.is_job() {
         notes.extend(jobs::notes(world, service, now).into_iter().map(note));
@@ -271,7 +272,7 @@ fn scaled_note(service: &Service, now: Nanos) -> Option<Note> {
         });
     }
     let mut text = format!(
-        "load has changed it from {} to {} replicas {ago} ago: {}",
+        "autoscaling changed it from {} to {} replicas {ago} ago: {}",
         scaled.from, scaled.to, scaled.cause
     );
     if scaled.waited_ns > 0 {
@@ -283,9 +284,7 @@ fn scaled_note(service: &Service, now: Nanos) -> Option<Note> {
 
 /// Returns a note on what starts the first task of a service that has scaled to zero.
 fn idle_note(service: &Service) -> Option<Note> {
-    let spec = service.spec.as_ref()?;
-    let is_idle = service.replicas() == 0 && hold_ns(spec).is_some();
-    is_idle.then(|| note("the next connection to it starts a task".to_owned()))
+    is_asleep(service).then(|| note("the next connection to it starts a task".to_owned()))
 }
 
 fn held(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {

@@ -6,7 +6,8 @@
 //!   what follows when one ends or its node is lost (`restart`, `adopt`, `disconnect`), how tasks
 //!   leave their nodes gracefully (`depart`, `rebalance`, `home`), which slots stay empty while
 //!   their volumes are copied (`hold`), where data is and when it moves (`volumes`), which nodes are gone for good (`absent`), which jobs run
-//!   (`jobs`), which services start before others (`order`), how a new template is rolled out
+//!   (`jobs`), which services start before others (`order`), what scaling to zero leaves behind
+//!   (`sleep`), how a new template is rolled out
 //!   (`update`), on which node tasks run (`schedule`), which addresses they get (`addresses`), when
 //!   volumes are backed up (`volume_backups`), which records are kept (`reap`). Each module works on
 //!   the replicated state as the one before left it, so one decision is complete.
@@ -48,6 +49,7 @@ mod recent;
 mod restart;
 pub mod scaling;
 pub mod schedule;
+mod sleep;
 mod slot;
 mod survey;
 mod update;
@@ -79,8 +81,9 @@ pub use explain::explain;
 pub use explain_hosts::outdated_state;
 pub use foresee::{Forecast, foresee};
 pub use hold::{at_home, unfit_for};
-pub use order::waits_for;
+pub use order::{is_awaited, waits_for};
 pub use reason::{Because, Reason};
+pub(crate) use sleep::why_none_is_ready;
 
 /// Maximum changes per decision, which keeps a log entry below 2 MB. If there
 /// are more, `wake_at` is `now`, so that the next decision follows at once.

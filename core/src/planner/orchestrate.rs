@@ -156,6 +156,7 @@ impl Planner {
     /// Scales a service to the wanted number of tasks, and advances its rolling update.
     pub(super) fn orchestrate(&mut self, draft: &mut Draft, service_id: &str) {
         self.dirty.let_sleep(&Wake::Service(service_id.to_owned()));
+        self.forget_failed_start(draft, service_id);
         let Some(service) = draft.service(service_id) else {
             return;
         };

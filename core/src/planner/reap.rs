@@ -10,6 +10,7 @@ use skep_proto::v1::{Cluster, Service, Task, TaskState};
 use super::draft::Draft;
 use super::slot::is_past;
 use super::{Planner, Reason, hold};
+use crate::state::service::sleep::is_asleep;
 use crate::state::{SlotKey, World};
 
 /// Default number of task records kept per slot, the live one included.
@@ -35,11 +36,12 @@ pub(super) fn history_limit_of(world: &World) -> Option<usize> {
     usize::try_from(limit).ok()
 }
 
-/// Whether the task record is from before its service was stopped, and the service was started
+/// Whether the task record is from before its service was stopped or asleep, and the service runs
 /// again with fewer slots.
 fn is_left_over(world: &World, task: &Task) -> bool {
     world.service(&task.service_id).is_some_and(|s| {
-        task.slot > s.replicas() && !s.is_stopped() && is_past(s, task) && is_over(task)
+        let runs = !s.is_stopped() && !is_asleep(s);
+        task.slot > s.replicas() && runs && is_past(s, task) && is_over(task)
     })
 }
 

@@ -14,6 +14,7 @@ use super::dirty::Wake;
 use super::draft::Draft;
 use super::schedule::filter::Wants;
 use super::{Because, Planner, Reason, hold, volumes};
+use crate::state::service::sleep;
 use crate::state::{Applied, Nanos, SlotKey, World};
 
 /// Time after which the tasks of a node that stays down count as lost.
@@ -72,10 +73,16 @@ pub(super) fn was_wanted(service: &Service, task: &Task) -> bool {
     task.desired() != TaskState::Remove && !is_past(service, task)
 }
 
-/// Whether the service was stopped since the task was created.
+/// Returns the time from which the service's task records count: when it was last started, or went to
+/// sleep.
+pub(super) fn counted_from(service: &Service) -> Nanos {
+    service.resumed_at_ns.max(sleep::slept_at(service))
+}
+
+/// Whether the service was stopped or asleep since the task was created.
 /// Always false for jobs, whose runs are told apart by number.
 pub(super) fn is_past(service: &Service, task: &Task) -> bool {
-    !service.is_job() && (service.is_stopped() || task.meta().created_at_ns < service.resumed_at_ns)
+    !service.is_job() && (service.is_stopped() || task.meta().created_at_ns < counted_from(service))
 }
 
 /// Initial values of a new task.
@@ -132,7 +139,8 @@ impl Planner {
             .is_some_and(|s| hold::until(s, key, draft.now).is_some())
         {
             self.retire(draft, key, Because::Held);
-        } else if service.is_some() {
+        } else if let Some(service) = &service {
+            self.stop_for_sleep(draft, service, key);
             let ended = self.end_lost(draft, key);
             self.adopt(draft, key);
             self.give_up_move(draft, key);

@@ -17,7 +17,7 @@ use super::explain_backups;
 use super::explain_crashes;
 use super::explain_hosts;
 use super::schedule::name_of;
-use super::{volume_backups, volumes};
+use super::{sleep, volume_backups, volumes};
 use crate::state::{Nanos, World};
 
 /// Maximum problems listed; the others are counted.
@@ -172,7 +172,7 @@ fn of_node(node: &Node, now: Nanos) -> Option<Problem> {
     })
 }
 
-/// Returns a service's problem: missing tasks, a crash loop, or a failed update or run. `None` if it
+/// Returns a service's problem: missing tasks, a crash loop, or a failed update, run or start from zero. `None` if it
 /// has none.
 fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Option<Problem> {
     let live: Vec<Arc<Task>> = world
@@ -187,7 +187,7 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Option<Probl
         State::Updating | State::Completed | State::Canary => false,
     });
     let sum = summed(world, service, &live);
-    let (lacks, run) = if service.is_job() {
+    let (lacks, failure) = if service.is_job() {
         let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
         let last = runs.rfind(|run| run.ended_at_ns != 0);
         let failed = last.filter(|run| !run.succeeded && run.failed > 0);
@@ -202,18 +202,19 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Option<Probl
         });
         (waits, failed)
     } else {
-        (sum.running < sum.desired, None)
+        let failed = sleep::failure_note(service, now);
+        (sum.running < sum.desired, failed)
     };
     let in_loop = |task: &Arc<Task>| explain_crashes::note(world, service, task, now);
     let crashes: Vec<Note> = live.iter().filter_map(in_loop).collect();
-    if !has_failed && !lacks && run.is_none() && crashes.is_empty() {
+    if !has_failed && !lacks && failure.is_none() && crashes.is_empty() {
         return None;
     }
     let mut notes: Vec<Note> = Vec::new();
     if has_failed {
         notes.extend(update_notes(service, &live));
     }
-    notes.extend(run.map(Note::from));
+    notes.extend(failure.map(Note::from));
     if lacks {
         notes.extend(live.iter().filter_map(|task| cause(world, task)));
         notes.extend(super::explain::finished_notes(world, service, now));

@@ -17,6 +17,7 @@ pub(super) fn brief(service: &Service) -> Service {
         job_status: service.job_status,
         schedule_status: service.schedule_status.as_ref().map(next_run),
         ports: service.ports.clone(),
+        sleep: service.sleep.clone(),
         ..Service::default()
     }
 }

@@ -59,6 +59,12 @@ fn node(node: &mut Node, by: Nanos) {
 
 fn service(service: &mut Service, by: Nanos, now: Nanos) {
     moved(&mut service.resumed_at_ns, by);
+    if let Some(sleep) = &mut service.sleep {
+        moved(&mut sleep.at_ns, by);
+    }
+    if let Some(scaled) = &mut service.scaled {
+        moved(&mut scaled.at_ns, by);
+    }
     for hold in &mut service.holds {
         moved(&mut hold.since_ns, by);
         moved(&mut hold.until_ns, by);

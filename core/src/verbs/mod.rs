@@ -27,6 +27,7 @@ mod replace_task;
 mod restore;
 mod room;
 mod run_service;
+mod scale_by_load;
 mod service;
 mod session;
 mod steer_update;
@@ -138,7 +139,7 @@ fn run(context: &Context<'_>, verb: &Verb) -> Result<Execution> {
         Verb::CreateService(verb) => service::create(context, verb),
         Verb::UpdateService(verb) => update_service::update(context, verb),
         Verb::ScaleService(verb) => update_service::scale(context, verb),
-        Verb::ScaleByLoad(verb) => update_service::scale_by_load(context, verb),
+        Verb::ScaleByLoad(verb) => scale_by_load::scale(context, verb),
         Verb::FollowImage(verb) => follow_image::follow(context, verb),
         Verb::RemoveService(verb) => service::remove(context, verb),
         Verb::RunService(verb) => run_service::run(context, verb),

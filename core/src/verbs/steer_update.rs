@@ -7,6 +7,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, put, update_service};
+use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::Nanos;
 
@@ -28,7 +29,7 @@ pub(super) fn steer(context: &Context<'_>, verb: &SteerUpdate) -> Result<Executi
             with(found, promoted(status, context.now))
         }
         (Action::Abort, Some(State::Updating | State::Paused | State::Canary)) => {
-            update_service::taken_back(context, found, "update aborted")?
+            update_service::taken_back(context, found, follow_image::ABORTED)?
         }
         // Idempotent: the update is in that state already.
         (Action::Pause, Some(State::Paused | State::RollbackPaused))

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    ContainerSpec, Kind, Replicated, ReplicatedJob, ScaleByLoad, ScaleService, Scaled, Service,
-    ServiceSpec, UpdateService, UpdateStatus, service_spec::Mode, update_status,
+    ContainerSpec, Kind, Replicated, ReplicatedJob, ScaleService, Service, ServiceSpec,
+    UpdateService, UpdateStatus, service_spec::Mode, update_status,
 };
 use skep_proto::{Code, Error, Result};
 
 use super::service::accept;
 use super::{
-    Context, Execution, home, mounts, put, references, same_version, steer_update, template,
+    Context, Execution, home, mounts, put, references, same_version, scale_by_load, steer_update,
+    template,
 };
 use crate::planner::{follow_image, volume_backups};
 use crate::resolve;
@@ -38,7 +39,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateService) -> Result<Exec
         .hint("do one after the other"));
     }
     if verb.rollback {
-        let service = taken_back(context, found, "manually requested rollback")?;
+        let service = taken_back(context, found, follow_image::ROLLED_BACK)?;
         return Ok(answer(context, found, service, Vec::new()));
     }
     let spec = verb
@@ -84,8 +85,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateService) -> Result<Exec
     let is_changed = old != meant;
     let mut service = replaced(context, found, old, meant.clone());
     if is_changed {
-        // Images that were tried before may run with the new settings.
-        service.followed_image = None;
+        service.followed_image = follow_image::kept(found, &service);
     }
     service.wording = wording(spec, &meant);
     let abandoned = home::reset(context, &mut service, &verb.reset_homes)?;
@@ -167,54 +167,6 @@ fn with_mode(spec: &mut Option<Box<ServiceSpec>>, mode: Option<Mode>) {
     if let Some(spec) = spec {
         spec.mode = mode;
     }
-}
-
-/// Sets the number of replicas that load asks for. This is no update: a rollback still reverts an
-/// operator's last change, and keeps the new number.
-pub(super) fn scale_by_load(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Execution> {
-    let found = resolve::service(context.world, &verb.service)?;
-    if verb.waited_ns > 0 {
-        return Ok(waited(context, found, verb.waited_ns));
-    }
-    let spec = found
-        .spec
-        .as_ref()
-        .filter(|spec| spec.scaling.is_some() && !spec.stopped && spec.replicas() == verb.from);
-    if spec.is_none() || verb.replicas > REPLICAS_MAX {
-        return Err(Error::precondition(format!(
-            "service {} was changed in the meantime",
-            found.name()
-        )));
-    }
-    let mode = Some(Mode::Replicated(Replicated {
-        replicas: verb.replicas,
-    }));
-    let mut service = Arc::unwrap_or_clone(found.clone());
-    for spec in service.spec.iter_mut().chain(&mut service.previous_spec) {
-        spec.mode = mode;
-        addresses::validate(spec).map_err(|e| e.on(format!("service {}", found.name())))?;
-    }
-    with_mode(&mut service.wording, mode);
-    with_mode(&mut service.previous_wording, mode);
-    service.scaled = (!verb.cause.is_empty()).then(|| Scaled {
-        at_ns: context.now,
-        from: verb.from,
-        to: verb.replicas,
-        cause: verb.cause.clone(),
-        waited_ns: 0,
-    });
-    Ok(context.acknowledge(found.id(), vec![put(service)], Vec::new()))
-}
-
-/// Records how long the connection that started the first task was held. Ignores later reports of
-/// other connections.
-fn waited(context: &Context<'_>, found: &Arc<Service>, waited_ns: i64) -> Execution {
-    let mut service = Arc::unwrap_or_clone(found.clone());
-    let first = service.scaled.as_mut();
-    let first = first.filter(|last| last.from == 0 && last.waited_ns == 0);
-    let changes = first.map(|last| last.waited_ns = waited_ns);
-    let changes = changes.map(|()| put(service)).into_iter().collect();
-    context.acknowledge(found.id(), changes, Vec::new())
 }
 
 /// Replaces the spec and remembers the old one. If the change replaces no task, an update in
@@ -301,6 +253,7 @@ pub(super) fn answer(
     service: Service,
     warnings: Vec<String>,
 ) -> Execution {
+    let service = scale_by_load::wake_for_update(context, found, service);
     let changes = if service == *found {
         Vec::new()
     } else {

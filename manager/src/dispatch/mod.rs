@@ -11,6 +11,7 @@
 mod assignment;
 mod authorize;
 mod claim;
+mod counts;
 mod description;
 mod doubt;
 mod ending;

@@ -7,14 +7,21 @@ use std::time::Duration;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{PrometheusMeasure, ScaleByLoad, Service, Task, TaskState};
+use skep_proto::v1::{
+    Node, PrometheusMeasure, ScaleByLoad, Service, Task, TaskState, scale_by_load::Step,
+};
 
+use super::counts::Counts;
 use super::reign::Reign;
 use crate::clock::now_ns;
-use crate::engine::scaling::{Figures, Scaler, TaskFigures};
+use crate::engine::is_awaited;
+use crate::engine::scaling::{Closing, Figures, Scaler, TaskFigures};
 use crate::metrics::{Flow, Store, slot};
 use crate::prometheus;
 use crate::state::World;
+use crate::state::service::scaling::hold_ns;
+use crate::state::service::sleep::is_closing;
+use skep_core::resolve::node_name;
 
 /// Pause between two passes over all services that scale.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -24,6 +31,8 @@ const SLOTS_MAX: u32 = 4;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Consecutive failed queries after which a Prometheus server is reported.
 const FAILURES_MAX: u32 = 3;
+/// Age from which a host's count of its connections is reported as missing.
+const UNCOUNTED_NS_MAX: i64 = 180_000_000_000;
 
 /// Scaling state of a service between two decisions.
 #[derive(Debug, Default)]
@@ -38,6 +47,7 @@ struct Scaling {
 /// Scales services for as long as the leadership lasts.
 pub(super) async fn follow(reign: Arc<Reign>) {
     let mut known = BTreeMap::<String, Scaling>::new();
+    let began_at = reign.monotonic_ns();
     loop {
         tokio::select! {
             () = reign.token.cancelled() => return,
@@ -48,21 +58,56 @@ pub(super) async fn follow(reign: Arc<Reign>) {
         let scaled: Vec<Arc<Service>> = all.cloned().collect();
         known.retain(|id, _| world.service(id).is_some_and(|service| is_scaled(service)));
         ask_all(&world, &scaled, &mut known).await;
+        let mut counts = Counts::new(&reign, &world);
         for service in &scaled {
             let scaling = known.entry(service.id().to_owned()).or_default();
             let figures = reign.figures(&world, service, scaling.answer);
-            let at = i64::try_from(reign.shared.clock.now_ns()).unwrap_or(i64::MAX);
-            let change = scaling.scaler.decide(service, &figures, at, now_ns());
-            let (replicas, cause) = match change {
-                Some(change) => (change.replicas, change.cause),
-                None => match (is_reported(service), scaling.failures) {
-                    (false, FAILURES_MAX..) => (service.replicas(), scaling.fault.clone()),
-                    // Clears the reported failure, because queries succeed again.
-                    (true, 0) => (service.replicas(), String::new()),
-                    _ => continue,
-                },
-            };
-            reign.scale(service, replicas, cause).await;
+            let at = reign.monotonic_ns();
+            let mut uncounted = None;
+            if service.replicas() > 0 && service.spec.as_ref().and_then(hold_ns).is_some() {
+                let (evidence, oldest) = counts.evidence(service);
+                scaling.scaler.observe(evidence);
+                let is_old = at - evidence.counted_at.max(began_at) > UNCOUNTED_NS_MAX;
+                uncounted = oldest.filter(|_| is_old);
+            }
+            if is_closing(service) {
+                match scaling.scaler.confirm(service, at) {
+                    Closing::Wait => {}
+                    Closing::Reopen => reign.step(service, Step::Reopen, String::new()).await,
+                    Closing::Sleep(cause) => reign.step(service, Step::Sleep, cause).await,
+                }
+                continue;
+            }
+            match scaling.scaler.decide(service, &figures, at, now_ns()) {
+                Some(change) if change.replicas > 0 => {
+                    reign.scale(service, change.replicas, change.cause).await;
+                }
+                // It would be woken again at once.
+                Some(_) if is_awaited(&world, service) => {}
+                Some(change) => reign.step(service, Step::Close, change.cause).await,
+                None => {
+                    if let Some(cause) = scaling.news(service, uncounted) {
+                        reign.scale(service, service.replicas(), cause).await;
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Scaling {
+    /// Returns why a metric of the service is unknown if its state does not say so yet, or an empty
+    /// text if it says so and all are known again.
+    fn news(&self, service: &Service, uncounted: Option<&Node>) -> Option<String> {
+        match (is_reported(service), self.failures, uncounted) {
+            (false, FAILURES_MAX.., _) => Some(self.fault.clone()),
+            (false, _, Some(node)) => Some(format!(
+                "{} does not report its connections, so the service stays awake; upgrade Skep \
+                 there, or read its log",
+                node_name(node)
+            )),
+            (true, 0, None) => Some(String::new()),
+            _ => None,
         }
     }
 }
@@ -125,6 +170,26 @@ impl Reign {
         }
     }
 
+    fn monotonic_ns(&self) -> i64 {
+        i64::try_from(self.shared.clock.now_ns()).unwrap_or(i64::MAX)
+    }
+
+    /// Commits a step of scaling to zero.
+    pub(super) async fn step(&self, service: &Service, step: Step, cause: String) {
+        let verb = Verb::ScaleByLoad(ScaleByLoad {
+            service: service.id().to_owned(),
+            from: service.replicas(),
+            cause: cause.clone(),
+            step: step.into(),
+            ..ScaleByLoad::default()
+        });
+        let name = service.name();
+        match self.write(verb, WRITE_TIMEOUT).await {
+            Ok(_) => tracing::info!(service = name, ?step, %cause, "scaling to zero"),
+            Err(error) => tracing::debug!(service = name, ?step, %error, "not scaled"),
+        }
+    }
+
     /// Commits a new number of replicas, with its cause.
     pub(super) async fn scale(&self, service: &Service, replicas: u64, cause: String) {
         let verb = Verb::ScaleByLoad(ScaleByLoad {
@@ -132,7 +197,7 @@ impl Reign {
             from: service.replicas(),
             replicas,
             cause: cause.clone(),
-            waited_ns: 0,
+            ..ScaleByLoad::default()
         });
         let (name, from, to) = (service.name(), service.replicas(), replicas);
         match self.write(verb, WRITE_TIMEOUT).await {

@@ -1,5 +1,5 @@
-//! Starts the first task of a service without tasks when a client connects. Hosts hold the
-//! connection and repeat their report every second, so that a change of leader loses none.
+//! Wakes a service that sleeps, or reopens one that is about to, when a client connects. Hosts hold
+//! the connection and repeat their report every second, so that a change of leader loses none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{HeldConnections, HeldService, ScaleByLoad, Service};
+use skep_proto::v1::{HeldConnections, HeldService, ScaleByLoad, Service, scale_by_load::Step};
 use tokio::sync::Notify;
 
 use super::reign::Reign;
 use crate::state::World;
 use crate::state::service::scaling::hold_ns;
+use crate::state::service::sleep::is_closing;
 
 /// Timeout for committing the start of a service.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,7 +82,10 @@ impl Reign {
         };
         if held.waited_ns <= 0 {
             let cause = format!("{} connected to port {}", held.client, held.port);
-            return self.scale(service, 1, cause).await;
+            return match service.replicas() {
+                0 => self.scale(service, 1, cause).await,
+                _ => self.step(service, Step::Reopen, cause).await,
+            };
         }
         let verb = Verb::ScaleByLoad(ScaleByLoad {
             service: held.service_id.clone(),
@@ -99,7 +103,7 @@ fn is_new<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<Service>> 
     let service = world.service(&held.service_id)?;
     hold_ns(service.spec.as_ref()?)?;
     let is_new = match held.waited_ns {
-        ..=0 => service.replicas() == 0,
+        ..=0 => service.replicas() == 0 || is_closing(service),
         _ => {
             let last = service.scaled.as_ref();
             last.is_some_and(|last| last.from == 0 && last.waited_ns == 0)

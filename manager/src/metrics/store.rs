@@ -1,6 +1,6 @@
 //! Load measurements of the last hour, as sent by workers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::v1::{HostLoad, LoadReading, TaskLoad, TrafficLoad};
 
@@ -85,6 +85,10 @@ pub struct Host {
     traffic: Vec<TrafficLoad>,
     /// Number of ports in the newest load reading that were left out, because of `TRAFFIC_MAX`.
     pub left_out: usize,
+    /// When the host last counted its connections; 0: never.
+    counted_ns: u64,
+    /// Services that scale to zero, and to which it then forwarded new connections.
+    forwarded: BTreeSet<String>,
 }
 
 /// Resource use of tasks, hosts and services in the last hour.
@@ -94,6 +98,8 @@ pub struct Store {
     hosts: BTreeMap<String, Host>,
     /// Connections by service and host.
     flows: BTreeMap<(String, String), Series<Flow>>,
+    /// Time of the newest count that found a connection, by service.
+    used: BTreeMap<String, u64>,
     swept_ns: u64,
 }
 
@@ -136,6 +142,15 @@ impl Store {
         host.left_out = reading.traffic.len() - traffic.len();
         let before = std::mem::replace(&mut host.traffic, traffic.to_vec());
         (host.instant, host.last) = (now, host_now);
+        if let Some(count) = &reading.count {
+            host.counted_ns = now.here_ns.saturating_sub(count.age_ns);
+            let forwarded = count.forwarded.iter().filter(|id| is_service(id));
+            host.forwarded = forwarded.cloned().collect();
+            for id in count.used.iter().filter(|id| is_service(id)) {
+                let used_ns = self.used.entry(id.clone()).or_default();
+                *used_ns = host.counted_ns.max(*used_ns);
+            }
+        }
         self.flow(node_id, traffic, &before, at, seconds, is_service);
         let points_max = (TASK_POINTS_MAX / self.tasks.len().max(1)).clamp(POINTS_MIN, POINTS_MAX);
         for load in &reading.tasks {
@@ -209,6 +224,7 @@ impl Store {
             series.forget(oldest);
             series.newest().is_some()
         });
+        self.used.retain(|_, used_ns| slot(*used_ns) >= oldest);
         self.hosts.retain(|_, host| {
             host.series.forget(oldest);
             slot(host.instant.here_ns) >= oldest
@@ -234,6 +250,22 @@ impl Store {
     pub fn is_current(&self, oldest: u32) -> bool {
         let mut hosts = self.hosts.values();
         hosts.any(|host| slot(host.instant.here_ns) >= oldest)
+    }
+
+    /// Returns when a host last counted its connections; 0 if it has not.
+    pub fn counted_at(&self, node_id: &str) -> u64 {
+        self.hosts.get(node_id).map_or(0, |host| host.counted_ns)
+    }
+
+    /// Whether a host forwarded new connections to a service that scales to zero, when it last counted.
+    pub fn forwards(&self, node_id: &str, service_id: &str) -> bool {
+        let host = self.hosts.get(node_id);
+        host.is_some_and(|host| host.forwarded.contains(service_id))
+    }
+
+    /// Returns when a host last found a connection to a service; 0 if none has within an hour.
+    pub fn used_at(&self, service_id: &str) -> u64 {
+        self.used.get(service_id).copied().unwrap_or(0)
     }
 
     /// Returns the connections to a service, for each host that forwards them.

@@ -2,8 +2,9 @@
 
 use proptest::prelude::*;
 use skep_proto::v1::{
-    Change, HostLoad, LoadReading, LoadRequest, LoadResponse, Meta, Node, NodeDescription, Object,
-    Service, ServiceSpec, Task, TaskLoad, TaskState, TaskStatus, TrafficLoad, Transaction, change,
+    Change, ConnectionCount, HostLoad, LoadReading, LoadRequest, LoadResponse, Meta, Node,
+    NodeDescription, Object, Service, ServiceSpec, Task, TaskLoad, TaskState, TaskStatus,
+    TrafficLoad, Transaction, change,
 };
 
 use super::series::{POINTS_MAX, Series, Usage};
@@ -447,4 +448,27 @@ proptest! {
             prop_assert!(task.series.len() <= POINTS_MAX);
         }
     }
+}
+
+#[test]
+fn a_repeated_count_keeps_its_own_time() {
+    let mut store = Store::default();
+    let mut take = |second: u64, age_s: u64| {
+        let reading = LoadReading {
+            at_ns: second * SECOND,
+            count: Some(ConnectionCount {
+                age_ns: age_s * SECOND,
+                used: vec!["s1".into(), "unknown".into()],
+                forwarded: vec!["s1".into()],
+            }),
+            ..LoadReading::default()
+        };
+        store.take("n1", &reading, second * SECOND, |_| None, |id| id == "s1");
+    };
+    take(100, 0);
+    take(150, 50);
+    assert_eq!(store.counted_at("n1"), 100 * SECOND);
+    assert_eq!(store.used_at("s1"), 100 * SECOND);
+    assert!(store.forwards("n1", "s1"));
+    assert_eq!((store.counted_at("n2"), store.used_at("unknown")), (0, 0));
 }

@@ -213,7 +213,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let pinning = args.pinning.clone();
     let mut spec = spec(args)?;
     if with_auth {
-        registry::authorize(ui, container(&mut spec)).await?;
+        registry::authorize(ui, task(&mut spec)).await?;
     }
     let client = session.client().await?;
     pinning.pin(ui, &client, task(&mut spec), None).await?;

@@ -197,7 +197,11 @@ fn replicas(service: &Service, count: Count, next_from_ns: Option<i64>) -> Strin
     if service.is_stopped() {
         text.push_str(" (stopped)");
     } else if wanted == 0 && may_be_idle(service) {
-        text.push_str(" (idle)");
+        let has_failed = service.sleep.iter().any(|sleep| !sleep.failure.is_empty());
+        text.push_str(match has_failed {
+            true => " (idle, last start failed)",
+            false => " (idle)",
+        });
     } else if max > 0 && !service.is_global() {
         text.push_str(&format!(" (max {max} per node)"));
     }

@@ -170,7 +170,7 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
         }
         edit(&args, &mut spec)?;
         if args.with_registry_auth {
-            registry::authorize(ui, container(&mut spec)).await?;
+            registry::authorize(ui, task(&mut spec)).await?;
         }
         if args.image.is_some() || args.pinning.is_asked_for() {
             name_tag(&mut spec);

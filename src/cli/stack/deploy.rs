@@ -66,9 +66,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut stack = args.source.stack(ui, args.stack.clone()).map_err(refused)?;
     if args.with_registry_auth {
         for service in &mut stack.services {
-            for container in task(&mut service.spec).containers_mut() {
-                registry::authorize(ui, container).await?;
-            }
+            registry::authorize(ui, task(&mut service.spec)).await?;
         }
     }
     let client = session.client().await?;

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use prost::Message;
 use skep_proto::companions;
-use skep_proto::v1::{LoadBatch, LoadReading, TaskLoad, TaskReport, TaskState};
+use skep_proto::v1::{ConnectionCount, LoadBatch, LoadReading, TaskLoad, TaskReport, TaskState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -145,13 +145,20 @@ pub async fn run<R: Runtime>(
         tokio::time::sleep(wait).await;
         let start = Instant::now();
         let tasks = running(board.all());
+        let tables = networks.tables().borrow().clone();
         let mut reading = match runtime.meter() {
-            Meter::Simulated(simulated) => simulated.read(&tasks, loads.start.elapsed()),
+            Meter::Simulated(simulated) => LoadReading {
+                count: Some(ConnectionCount {
+                    forwarded: traffic::forwarded(&tables).collect(),
+                    ..ConnectionCount::default()
+                }),
+                ..simulated.read(&tasks, loads.start.elapsed())
+            },
             Meter::Kernel => {
-                let tables = networks.tables().borrow().clone();
+                let is_applied = networks.report().borrow().revision >= tables.revision;
                 // Reads on a blocking thread, because the kernel may sum the counters of many CPUs.
                 let read = skep_proto::host::spawn_blocking(move || {
-                    let reading = kernel.read(&tasks, &tables);
+                    let reading = kernel.read(&tasks, &tables, is_applied);
                     (kernel, reading)
                 });
                 let Ok((again, reading)) = read.await else {
@@ -252,7 +259,7 @@ impl Kernel {
         }
     }
 
-    fn read(&mut self, running: &[Running], tables: &Tables) -> LoadReading {
+    fn read(&mut self, running: &[Running], tables: &Tables, is_applied: bool) -> LoadReading {
         let mut before = std::mem::take(&mut self.cgroups);
         let mut tasks = Vec::with_capacity(running.len());
         for task in running {
@@ -276,7 +283,8 @@ impl Kernel {
         LoadReading {
             host: Some(host::read(&self.folder, &mut self.files)),
             tasks,
-            traffic: self.traffic.read(tables),
+            traffic: self.traffic.read(tables, is_applied),
+            count: self.traffic.count(),
             ..LoadReading::default()
         }
     }

@@ -114,7 +114,7 @@ fn this_host_is_measured_and_a_foreign_process_is_not() {
         container_id: "0123456789abcdef".into(),
         pid: i64::from(std::process::id()),
     };
-    let reading = kernel.read(&[stranger], &Tables::default());
+    let reading = kernel.read(&[stranger], &Tables::default(), true);
     let host = reading.host.unwrap();
     assert!(host.cpus > 0 && host.cpu_ns > 0, "{host:?}");
     assert!(host.memory_total_bytes > host.memory_available_bytes);

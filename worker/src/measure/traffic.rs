@@ -1,16 +1,19 @@
 //! Counts the connections that this host forwards to services, from the kernel's connection
 //! tracking. Each connection is counted on the one host that chose a task for it.
+//!
+//! For scaling to zero it also notes which services are used at all, by any way to their tasks.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use skep_proto::v1::{PortProtocol, TrafficLoad};
+use skep_proto::v1::{ConnectionCount, PortProtocol, TrafficLoad};
 
 use crate::network::tables::Tables;
 use crate::network::{Asked, attribute, each_connection};
 
 /// Netlink attribute types of a connection (`linux/netfilter/nfnetlink_conntrack.h`).
+const REPLY: u16 = 2;
 const PROTOCOL_STATE: u16 = 4;
 const RECEIVED: u16 = 9;
 const SENT: u16 = 10;
@@ -19,6 +22,10 @@ const ID: u16 = 12;
 const TCP: u16 = 1;
 const TCP_STATE: u16 = 1;
 const BYTES: u16 = 2;
+/// Netlink attribute types within `REPLY`.
+const ADDRESSES: u16 = 1;
+const SOURCE_V4: u16 = 1;
+const SOURCE_V6: u16 = 3;
 /// First TCP state in which both sides have closed the connection.
 const TCP_TIME_WAIT: u8 = 7;
 
@@ -35,6 +42,8 @@ type Port = Option<(u8, u16)>;
 struct Places {
     virtual_addrs: HashMap<IpAddr, String>,
     published: HashMap<(u8, u16), String>,
+    /// Addresses of the tasks of services that scale to zero.
+    tasks: HashMap<IpAddr, String>,
 }
 
 impl Places {
@@ -45,6 +54,11 @@ impl Places {
             let addrs = virtual_addrs.iter().filter_map(|addr| addr.parse().ok());
             let addrs = addrs.map(|addr: IpAddr| (addr, service_id.clone()));
             places.virtual_addrs.extend(addrs);
+            if group.service.hold_ns > 0 {
+                let addrs = group.tasks.values().flat_map(|task| &task.addrs);
+                let addrs = addrs.filter_map(|addr| Some((addr.parse().ok()?, service_id.clone())));
+                places.tasks.extend(addrs);
+            }
             let is_ingress = |id| tables.networks.get(id).is_some_and(|n| n.ingress);
             if is_ingress(network_id) {
                 let own = group.tasks.values().flat_map(|task| &task.ports);
@@ -68,7 +82,17 @@ impl Places {
         self.virtual_addrs.is_empty() && self.published.is_empty()
     }
 
+    /// Returns the service that a connection uses, by whichever way.
+    fn used_by(&self, connection: &Connection) -> Option<&str> {
+        let direct = || self.tasks.get(&connection.answering?).map(String::as_str);
+        self.find(connection).map(|(id, _)| id).or_else(direct)
+    }
+
+    /// Returns the service and port for which this host has chosen the connection's task.
     fn find(&self, connection: &Connection) -> Option<(&str, Port)> {
+        if !connection.is_translated {
+            return None;
+        }
         if let Some(service_id) = self.virtual_addrs.get(&connection.to) {
             return Some((service_id, None));
         }
@@ -78,13 +102,16 @@ impl Places {
     }
 }
 
-/// A connection whose destination this host has translated.
+/// A tracked connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Connection {
     id: u32,
     to: IpAddr,
     protocol: u8,
     port: u16,
+    is_translated: bool,
+    /// Address that answers, which differs from `to` if that was translated.
+    answering: Option<IpAddr>,
     is_open: bool,
     /// Bytes from and to the client; 0 if the kernel does not count them.
     bytes: (u64, u64),
@@ -92,7 +119,10 @@ struct Connection {
 
 impl Connection {
     fn parse(attributes: &[u8]) -> Option<Self> {
-        let asked = Asked::parse(attributes).filter(|asked| asked.is_translated)?;
+        let asked = Asked::parse(attributes)?;
+        let source = |family| within(attributes, &[REPLY, ADDRESSES, family]);
+        let v4 = source(SOURCE_V4).and_then(|addr| Some(IpAddr::from(*addr.first_chunk::<4>()?)));
+        let v6 = || Some(IpAddr::from(*source(SOURCE_V6)?.first_chunk::<16>()?));
         let state = within(attributes, &[PROTOCOL_STATE, TCP, TCP_STATE]);
         let state = state.and_then(|state| state.first());
         let bytes = |counters| {
@@ -104,6 +134,8 @@ impl Connection {
             to: asked.server.ip(),
             protocol: asked.protocol,
             port: asked.server.port(),
+            is_translated: asked.is_translated,
+            answering: v4.or_else(v6),
             is_open: state.is_none_or(|state| *state < TCP_TIME_WAIT),
             bytes: (bytes(RECEIVED).unwrap_or(0), bytes(SENT).unwrap_or(0)),
         })
@@ -122,6 +154,8 @@ struct Tally {
     counters: BTreeMap<(String, Port), TrafficLoad>,
     /// Connections of the last count with their bytes, by connection id; `None` before the first.
     seen: Option<HashMap<u32, (u64, u64)>>,
+    /// Services with a connection that was open or new in the last count.
+    used: BTreeSet<String>,
 }
 
 impl Tally {
@@ -134,8 +168,16 @@ impl Tally {
         let is_first = self.seen.is_none();
         let before = self.seen.take().unwrap_or_default();
         let mut seen = HashMap::with_capacity(before.len());
+        let mut used = BTreeSet::new();
         for connection in connections {
-            let Some((service_id, port)) = places.find(&connection) else {
+            let Some(service_id) = places.used_by(&connection) else {
+                continue;
+            };
+            seen.insert(connection.id, connection.bytes);
+            if connection.is_open || !before.contains_key(&connection.id) {
+                used.insert(service_id);
+            }
+            let Some((_, port)) = places.find(&connection) else {
                 continue;
             };
             let key = (service_id.to_owned(), port);
@@ -156,8 +198,8 @@ impl Tally {
             let (had_received, had_sent) = known.unwrap_or_default();
             counters.received_bytes += received.saturating_sub(had_received);
             counters.sent_bytes += sent.saturating_sub(had_sent);
-            seen.insert(connection.id, connection.bytes);
         }
+        self.used = used.into_iter().map(str::to_owned).collect();
         self.seen = Some(seen);
         let served = places
             .virtual_addrs
@@ -178,17 +220,33 @@ pub struct Traffic {
     tally: Tally,
     rest_until: Option<Instant>,
     is_accounting: bool,
+    /// Start of the last count that succeeded.
+    counted_at: Option<Instant>,
+    /// Services that scale to zero, and to which the kernel may then have forwarded new connections.
+    forwarded: BTreeSet<String>,
+}
+
+/// Returns the services that scale to zero, and to which these tables forward new connections.
+pub fn forwarded(tables: &Tables) -> impl Iterator<Item = String> {
+    let groups = tables.backends.iter();
+    groups
+        .filter(|(_, group)| group.service.hold_ns > 0)
+        .filter(|(_, group)| group.tasks.values().any(|task| task.ready))
+        .map(|((_, service_id), _)| service_id.clone())
 }
 
 impl Traffic {
     /// Returns the traffic counters, updated unless the last count was too recent (see `SHARE`).
-    pub fn read(&mut self, tables: &Tables) -> Vec<TrafficLoad> {
+    /// `is_applied`: whether the kernel's rules are those of `tables` already.
+    pub fn read(&mut self, tables: &Tables, is_applied: bool) -> Vec<TrafficLoad> {
+        let start = Instant::now();
         if self.revision != tables.revision {
             self.places = Places::of(tables);
             self.revision = tables.revision;
         }
         if self.places.is_empty() {
             self.tally = Tally::default();
+            self.counted(start, tables, is_applied);
             return Vec::new();
         }
         if !self.is_accounting {
@@ -197,18 +255,41 @@ impl Traffic {
                 tracing::debug!(%error, "cannot enable byte counters of connection tracking");
             }
         }
-        let start = Instant::now();
         if self.rest_until.is_none_or(|until| until <= start) {
             let mut connections = Vec::new();
-            let listed = each_connection(|all| connections.extend(Connection::parse(all)));
+            let listed = each_connection(|all| {
+                let connection = Connection::parse(all);
+                connections.extend(connection.filter(|c| self.places.used_by(c).is_some()));
+            });
             match listed {
-                Ok(()) => self.tally.count(&self.places, connections),
+                Ok(()) => {
+                    self.tally.count(&self.places, connections);
+                    self.counted(start, tables, is_applied);
+                }
                 Err(error) => tracing::debug!(%error, "cannot list tracked connections"),
             }
             let rest = start.elapsed().saturating_mul(SHARE);
             self.rest_until = Some(Instant::now() + rest.min(Duration::from_secs(60)));
         }
         self.tally.counters.values().cloned().collect()
+    }
+
+    fn counted(&mut self, at: Instant, tables: &Tables, is_applied: bool) {
+        self.counted_at = Some(at);
+        if is_applied {
+            self.forwarded.clear();
+        }
+        self.forwarded.extend(forwarded(tables));
+    }
+
+    /// Returns the result of the last count, with its age.
+    pub fn count(&self) -> Option<ConnectionCount> {
+        let age = self.counted_at?.elapsed();
+        Some(ConnectionCount {
+            age_ns: u64::try_from(age.as_nanos()).unwrap_or(u64::MAX),
+            used: self.tally.used.iter().cloned().collect(),
+            forwarded: self.forwarded.iter().cloned().collect(),
+        })
     }
 }
 
@@ -222,7 +303,7 @@ fn account() -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::{Backends, BackendsKey, HostNetwork, NetworkTables, PortConfig};
+    use skep_proto::v1::{Backends, BackendsKey, Endpoint, HostNetwork, NetworkTables, PortConfig};
 
     use super::*;
 
@@ -236,6 +317,13 @@ mod tests {
             ports: vec![PortConfig {
                 published_port: port,
                 ..PortConfig::default()
+            }],
+            hold_ns: 1,
+            endpoints: vec![Endpoint {
+                task_id: "t".into(),
+                addrs: vec!["10.0.1.7".into()],
+                ready: true,
+                ..Endpoint::default()
             }],
             ..Backends::default()
         };
@@ -265,6 +353,8 @@ mod tests {
             to: to.parse().unwrap(),
             protocol: 6,
             port,
+            is_translated: true,
+            answering: None,
             is_open: true,
             bytes: (10, sent),
         }
@@ -308,6 +398,40 @@ mod tests {
         assert!(tally.counters.is_empty(), "the service is gone");
     }
 
+    #[test]
+    fn a_connection_to_a_task_is_a_use_while_it_is_open_or_new() {
+        let places = Places::of(&tables());
+        let mut tally = Tally::default();
+        let mut is_used = |id, is_open| {
+            let direct = Connection {
+                is_translated: false,
+                answering: "10.0.1.7".parse().ok(),
+                is_open,
+                ..connection(id, "10.0.1.7", 8080, 0)
+            };
+            tally.count(&places, [direct]);
+            assert!(tally.counters.is_empty(), "another host may count it");
+            tally.used.contains("web")
+        };
+        assert!(is_used(1, true) && is_used(1, true));
+        assert!(!is_used(1, false));
+        assert!(is_used(2, false), "it began and ended between two counts");
+        assert!(!is_used(2, false));
+    }
+
+    #[test]
+    fn a_service_counts_as_forwarded_until_the_kernel_has_the_new_rules() {
+        let mut traffic = Traffic::default();
+        assert_eq!(traffic.count(), None);
+        let mut forwarded = |tables: &Tables, is_applied| {
+            traffic.counted(Instant::now(), tables, is_applied);
+            traffic.count().unwrap().forwarded
+        };
+        assert_eq!(forwarded(&tables(), true), ["web"]);
+        assert_eq!(forwarded(&Tables::default(), false), ["web"]);
+        assert!(forwarded(&Tables::default(), true).is_empty());
+    }
+
     fn nest(kind: u16, content: &[u8]) -> Vec<u8> {
         let mut whole = u16::try_from(4 + content.len())
             .unwrap()
@@ -329,6 +453,7 @@ mod tests {
         let message = |status: u32, tcp| {
             [
                 nest(1, &original),
+                nest(REPLY, &nest(ADDRESSES, &nest(SOURCE_V4, &[10, 0, 1, 7]))),
                 nest(3, &status.to_be_bytes()),
                 state(tcp),
                 nest(SENT, &nest(BYTES, &77_u64.to_be_bytes())),
@@ -339,15 +464,12 @@ mod tests {
         let open = Connection::parse(&message(translated | 1, 3)).unwrap();
         let wanted = Connection {
             bytes: (0, 77),
+            answering: "10.0.1.7".parse().ok(),
             ..connection(5, "10.0.1.2", 8080, 0)
         };
         assert_eq!(open, wanted);
         assert!(!Connection::parse(&message(translated, 7)).unwrap().is_open);
-        assert_eq!(
-            Connection::parse(&message(1, 3)),
-            None,
-            "it is no service's"
-        );
+        assert!(!Connection::parse(&message(1, 3)).unwrap().is_translated);
         let whole = message(translated, 3);
         for length in 0..whole.len() - 8 {
             assert_eq!(Connection::parse(&whole[..length]), None, "{length}");

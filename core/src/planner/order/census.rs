@@ -8,7 +8,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
-use crate::planner::slot::was_wanted;
+use crate::planner::slot::{counted_from, was_wanted};
 use crate::state::{Nanos, World};
 
 /// Contribution of one task to the counts of its service.
@@ -44,14 +44,14 @@ impl Mark {
 }
 
 fn life(service: Option<&Arc<Service>>) -> (bool, i64) {
-    service.map_or((false, 0), |s| (s.is_stopped(), s.resumed_at_ns))
+    service.map_or((false, 0), |s| (s.is_stopped(), counted_from(s)))
 }
 
 /// Task counts of one service.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Census {
     marks: BTreeMap<String, Mark>,
-    /// Whether the service was stopped when it was counted, and when it last resumed.
+    /// Whether the service was stopped when it was counted, and from when its records count.
     life: (bool, i64),
     pub live: usize,
     pub started: usize,
@@ -77,7 +77,7 @@ impl Census {
         census
     }
 
-    /// Whether the counts are out of date, because the service was stopped or started since.
+    /// Whether the counts are out of date, because the service was stopped, started or put to sleep since.
     pub fn is_over(&self, world: &World, service_id: &str) -> bool {
         self.life != life(world.service(service_id))
     }

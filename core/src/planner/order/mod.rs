@@ -1,7 +1,8 @@
 //! Start order of services. Tasks of a service that depends on others wait,
 //! without a node, until its dependencies meet their conditions. This applies
 //! until one task of the service has had a node, and again after the service was
-//! stopped. Running services are not affected when their dependencies fail later.
+//! stopped or asleep. A dependency that sleeps is woken. Running services are not affected when
+//! their dependencies fail later.
 
 mod census;
 
@@ -276,6 +277,16 @@ pub fn waits_for(task: &Task) -> Option<&str> {
     (task.state() < TaskState::Assigned && message.starts_with(WAITING)).then_some(message)
 }
 
+/// Whether tasks of another service wait for their dependencies, of which `service` is one.
+pub fn is_awaited(world: &World, service: &Service) -> bool {
+    let names_it = |d: &Dependency| d.service.eq_ignore_ascii_case(service.name());
+    world
+        .services()
+        .filter(|other| other.spec.iter().flat_map(|s| &s.depends_on).any(names_it))
+        .flat_map(|other| world.tasks_of_service(other.id()))
+        .any(|task| task.is_live() && waits_for(task).is_some())
+}
+
 impl Planner {
     /// Checks the dependencies of one marked service; returns `false` when none is left.
     pub(super) fn gate(&mut self, draft: &mut Draft) -> bool {
@@ -319,6 +330,17 @@ impl Planner {
         }
         if !open {
             self.give_up_waiting(draft, &id, &unmet);
+            if self
+                .order
+                .census
+                .get(&id)
+                .and_then(Census::oldest)
+                .is_some()
+            {
+                for dependency in &unmet {
+                    self.wake_dependency(draft, &dependency.service, &service);
+                }
+            }
         }
         if heard > 0 && news && !open {
             draft.reasons.push(Reason::Held {

@@ -1,4 +1,5 @@
-//! Detects that a service may scale to zero, because nobody has connected for a while.
+//! Decides that a service may scale to zero: nobody has connected for a while, and after it was
+//! closed to new connections no host has found an open one.
 
 use skep_proto::v1::Scaling;
 
@@ -7,14 +8,52 @@ use crate::planner::explain::span;
 use crate::state::Nanos;
 use crate::state::service::scaling::{SCALE_IDLE_NS_DEFAULT, SCALE_WAKE_TIMEOUT_NS_DEFAULT};
 
-/// Start of the period in which nobody has used a service, if there is one.
+/// Time after which a service is reopened if hosts have not confirmed that it is unused. A busy host
+/// counts its connections once a minute.
+const CLOSING_NS_MAX: Nanos = 150_000_000_000;
+
+/// Result of all hosts' counts of the connections to a service, in monotonic time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Evidence {
+    /// Time of the newest count that found the service in use; 0 if none did.
+    pub used_at: Nanos,
+    /// Time of the oldest of the hosts' newest counts; 0 if one has not counted yet.
+    pub counted_at: Nanos,
+    /// Whether a host still forwarded new connections to the tasks when it counted.
+    pub is_forwarded: bool,
+}
+
+/// Next step for a service that is closing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Closing {
+    /// Not every host has counted yet.
+    Wait,
+    /// The service is used after all, or that cannot be ruled out.
+    Reopen,
+    /// The tasks may stop, for this cause.
+    Sleep(String),
+}
+
+/// Progress of a service towards zero.
 #[derive(Debug, Default)]
 pub struct Idle {
+    /// Start of the period in which nobody has used the service, if there is one.
     since: Option<Nanos>,
+    /// Newest evidence; without any, the figures are taken to be current.
+    pub evidence: Option<Evidence>,
+    closed: Option<Closed>,
+}
+
+#[derive(Debug)]
+struct Closed {
+    at: Nanos,
+    /// Start of the idle period that led to it.
+    idle_since: Nanos,
+    cause: String,
 }
 
 impl Idle {
-    /// Returns why the service may scale to zero; `None` while it is in use or has no task.
+    /// Returns why the service may be closed; `None` while it may be in use, or has no task.
     pub fn cause(
         &mut self,
         rule: &Scaling,
@@ -22,6 +61,7 @@ impl Idle {
         current: u64,
         at: Nanos,
     ) -> Option<String> {
+        self.closed = None;
         let is_in_use = match figures.connections {
             Some(open) => open > 0.0 || figures.new_connections > 0.0,
             // The number of connections is unknown, so clients may be connected.
@@ -33,14 +73,39 @@ impl Idle {
             self.since = None;
             return None;
         }
-        let since = *self.since.get_or_insert(at);
+        let (used_at, counted_at) = self.evidence.map_or((0, at), |e| (e.used_at, e.counted_at));
+        let since = *self.since.insert(self.since.unwrap_or(at).max(used_at));
         let mut limit_ns = rule.idle_ns.unwrap_or(SCALE_IDLE_NS_DEFAULT);
         if !figures.tasks.iter().any(|task| task.is_ready) {
             // Clients may still be waiting for the first task.
             let timeout_ns = rule.wake_timeout_ns;
             limit_ns = limit_ns.max(timeout_ns.unwrap_or(SCALE_WAKE_TIMEOUT_NS_DEFAULT));
         }
-        let is_over = at.saturating_sub(since) >= limit_ns;
+        let is_over = counted_at.saturating_sub(since) >= limit_ns;
         is_over.then(|| format!("nobody has connected for {}", span(limit_ns)))
+    }
+
+    /// Records that the service is being closed. If it is reopened, a new idle period begins.
+    pub fn close(&mut self, cause: String, at: Nanos) {
+        self.closed = self.since.take().map(|idle_since| Closed {
+            at,
+            idle_since,
+            cause,
+        });
+    }
+
+    /// Returns the next step for a service that is closing.
+    pub fn confirm(&self, at: Nanos) -> Closing {
+        // Another leader has closed it.
+        let (Some(closed), Some(evidence)) = (&self.closed, self.evidence) else {
+            return Closing::Reopen;
+        };
+        if evidence.used_at > closed.idle_since || at.saturating_sub(closed.at) > CLOSING_NS_MAX {
+            Closing::Reopen
+        } else if evidence.counted_at >= closed.at && !evidence.is_forwarded {
+            Closing::Sleep(closed.cause.clone())
+        } else {
+            Closing::Wait
+        }
     }
 }

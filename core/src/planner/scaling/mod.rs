@@ -7,7 +7,8 @@
 //! capacity that tasks have left (`turns.rs`).
 //!
 //! Scaling to zero has its own rule: if the minimum is 0, the last task is removed once nobody has
-//! connected for a while. The next connection starts one again (`manager/src/dispatch/wake.rs`).
+//! connected for a while (`idle.rs`). The next connection starts one again
+//! (`manager/src/dispatch/wake.rs`).
 //!
 //! Invariant: pure, and without state in the World, because load is not replicated. The leader
 //! keeps a [`Scaler`] for each service; a new leader starts with an empty one, and removes no
@@ -26,6 +27,7 @@ use skep_proto::v1::{Service, update_status::State};
 use crate::state::Nanos;
 use crate::state::service::scaling::SCALE_WINDOW_NS_DEFAULT;
 use idle::Idle;
+pub use idle::{Closing, Evidence};
 use measure::Proposal;
 pub use measure::{Figures, TaskFigures};
 use turns::Turns;
@@ -52,6 +54,19 @@ pub struct Scaler {
 }
 
 impl Scaler {
+    /// Takes the hosts' newest counts of connections. A service is idle only as far as they reach.
+    pub fn observe(&mut self, evidence: Evidence) {
+        self.idle.evidence = Some(evidence);
+    }
+
+    /// Decides on a service that was closed because [`Scaler::decide`] asked for no replicas.
+    pub fn confirm(&self, service: &Service, at: Nanos) -> Closing {
+        match is_updating(service) {
+            true => Closing::Reopen,
+            false => self.idle.confirm(at),
+        }
+    }
+
     /// Decides on the number of replicas. `at` is a monotonic time, unaffected by clock changes;
     /// `clock` is the wall-clock time, for peaks.
     pub fn decide(
@@ -70,8 +85,7 @@ impl Scaler {
             .map_or(rule.min, |peak| peak.min.max(rule.min));
         let idle = self.idle.cause(rule, figures, current, at);
         if let Some(cause) = idle.filter(|_| min == 0 && !is_updating(service)) {
-            // A connection may wake the service before the next decision, and begins a new period.
-            self.idle = Idle::default();
+            self.idle.close(cause.clone(), at);
             return Some(Change { replicas: 0, cause });
         }
         // Only the idle rule above may remove the last task.

@@ -4,7 +4,7 @@ use skep_proto::v1::{
     Service, ServiceSpec, TaskSpec, UpdateStatus, service_spec::Mode,
 };
 
-use super::{Change, Figures, Scaler, TaskFigures};
+use super::{Change, Closing, Evidence, Figures, Scaler, TaskFigures};
 use crate::state::Nanos;
 
 const SECOND: Nanos = 1_000_000_000;
@@ -222,6 +222,57 @@ fn the_last_task_goes_once_nobody_has_connected_for_the_idle_time() {
     assert_eq!(at(280, &load), None);
     load.connections = Some(1.0);
     assert_eq!(at(281, &load), None, "a connection that is only open");
+}
+
+fn evidence(used_s: i64, counted_s: i64) -> Evidence {
+    Evidence {
+        used_at: used_s * SECOND,
+        counted_at: counted_s * SECOND,
+        is_forwarded: false,
+    }
+}
+
+/// Whether the scaler closes a service whose figures show no connection.
+fn closes(scaler: &mut Scaler, evidence: Evidence, second: i64) -> bool {
+    let mut load = figures(&[50]);
+    load.connections = Some(0.0);
+    scaler.observe(evidence);
+    let change = scaler.decide(&service(1, from_zero()), &load, second * SECOND, 0);
+    change.is_some_and(|change| change.replicas == 0)
+}
+
+#[test]
+fn a_service_is_idle_only_as_far_as_every_host_has_counted() {
+    let mut scaler = Scaler::default();
+    assert!(!closes(&mut scaler, evidence(0, 0), 10));
+    assert!(!closes(&mut scaler, evidence(0, 0), 500), "never counted");
+    assert!(!closes(&mut scaler, evidence(0, 69), 501), "an old count");
+    assert!(!closes(&mut scaler, evidence(500, 500), 502), "it was used");
+    assert!(!closes(&mut scaler, evidence(500, 559), 600));
+    assert!(closes(&mut scaler, evidence(500, 560), 602));
+}
+
+#[test]
+fn a_closed_service_sleeps_only_if_no_host_finds_a_late_visitor() {
+    let web = service(1, from_zero());
+    let mut scaler = Scaler::default();
+    assert_eq!(scaler.confirm(&web, 0), Closing::Reopen, "a new leader");
+    assert!(!closes(&mut scaler, evidence(5, 5), 10));
+    assert!(closes(&mut scaler, evidence(5, 70), 72));
+    let mut confirm = |evidence, second: i64| {
+        scaler.observe(evidence);
+        scaler.confirm(&web, second * SECOND)
+    };
+    assert_eq!(confirm(evidence(5, 71), 74), Closing::Wait);
+    let slow_host = Evidence {
+        is_forwarded: true,
+        ..evidence(5, 75)
+    };
+    assert_eq!(confirm(slow_host, 76), Closing::Wait);
+    assert_eq!(confirm(slow_host, 300), Closing::Reopen);
+    assert_eq!(confirm(evidence(75, 75), 76), Closing::Reopen);
+    let cause = "nobody has connected for 60 s".to_owned();
+    assert_eq!(confirm(evidence(5, 75), 76), Closing::Sleep(cause));
 }
 
 #[test]

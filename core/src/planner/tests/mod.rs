@@ -22,4 +22,5 @@ mod restart;
 mod rollback;
 mod schedule;
 mod size;
+mod sleep;
 mod update;

@@ -15,6 +15,7 @@ use super::{Draft, Planner, began, config, is_canary, monitor_ns, progress_deadl
 use crate::planner::explain::span;
 use crate::planner::follow_image::{has_caused_update, taken_back};
 use crate::state::service::replaces_tasks;
+use crate::state::service::sleep::was_woken_for_update;
 use crate::state::{Nanos, file};
 
 /// Failures of one service's update that were counted in a decision.
@@ -88,6 +89,10 @@ impl Planner {
         let action = match config.failure_action() {
             // Nobody watches the update, so nobody would resume it.
             FailureAction::Pause if !back && has_caused_update(service) => FailureAction::Rollback,
+            // Paused, it would keep the service awake without a task that works.
+            FailureAction::Pause if !back && was_woken_for_update(service) => {
+                FailureAction::Rollback
+            }
             action => action,
         };
         let failures = progress.failures(status);

@@ -22,6 +22,7 @@ mod policy;
 mod rollout;
 pub mod scaling;
 mod security;
+pub mod sleep;
 mod volume_backup;
 mod volumes;
 

@@ -21,7 +21,7 @@ fn by_load(swarm: &Swarm, from: u64, replicas: u64) -> Verb {
         from,
         replicas,
         cause: "CPU use is 90%, target 70%".to_owned(),
-        waited_ns: 0,
+        ..ScaleByLoad::default()
     })
 }
 

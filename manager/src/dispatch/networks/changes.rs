@@ -11,6 +11,7 @@ use super::tables::{carries_ipv6, encryption, host_addr, own_addrs};
 use crate::state::World;
 use crate::state::network::attached;
 use crate::state::service::scaling::hold_ns;
+use crate::state::service::sleep::is_closing;
 
 /// Ids of network and service; or of network and node, for containers that are not tasks.
 pub type Key = (String, String);
@@ -92,6 +93,13 @@ impl Changes {
     }
 
     pub fn service(&mut self, world: &World, before: Option<&Service>, after: Option<&Service>) {
+        if let (Some(before), Some(after)) = (before, after)
+            && is_closing(before) != is_closing(after)
+        {
+            for task in world.tasks_of_service(after.id()) {
+                self.mark(task);
+            }
+        }
         let own = |s: Option<&'_ Service>| -> Vec<NetworkAddress> {
             s.map(|s| s.virtual_addresses.clone()).unwrap_or_default()
         };

@@ -15,6 +15,7 @@ use super::ports::{Leading, published};
 use crate::state::World;
 use crate::state::network::{DATA_PATH_PORT_DEFAULT, MTU, attached, is_encrypted};
 use crate::state::service::scaling::hold_ns;
+use crate::state::service::sleep::is_closing;
 
 /// Network entries that the worker of one session has been sent.
 #[derive(Debug, Default)]
@@ -345,6 +346,7 @@ fn endpoint(
         .filter(|a| a.network == network_id)
         .flat_map(|a| &a.aliases);
     let lost = node.is_none_or(|n| n.state() == NodeState::Down);
+    let is_closed = service.is_some_and(|service| is_closing(service));
     Some(Endpoint {
         task_id: task.id().to_owned(),
         name: task.short_name(),
@@ -355,7 +357,7 @@ fn endpoint(
             .unwrap_or_default()
             .to_owned(),
         aliases: aliases.cloned().collect(),
-        ready: answers(task) && !lost && ports.is_some(),
+        ready: answers(task) && !lost && !is_closed && ports.is_some(),
         ports: ports.unwrap_or_default().to_vec(),
         node_addrs: node
             .filter(|_| through)

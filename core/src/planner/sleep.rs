@@ -1,0 +1,77 @@
+//! Services that have scaled to zero: their task records stay as history, a service that depends on
+//! one wakes it, and a start that failed is reported until the next one.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Service, Task, TaskState};
+
+use super::draft::Draft;
+use super::explain::{cause, finished_notes, span};
+use super::{Because, Planner};
+use crate::state::service::sleep;
+use crate::state::{Nanos, SlotKey, World};
+
+/// Returns why no task of the service is ready; `None` if one is.
+pub(crate) fn why_none_is_ready(world: &World, service: &Service, now: Nanos) -> Option<String> {
+    let tasks = world.tasks_of_service(service.id());
+    let live: Vec<&Arc<Task>> = tasks.filter(|task| task.is_live()).collect();
+    if live.iter().any(|task| task.state() == TaskState::Running) {
+        return None;
+    }
+    let note = live.iter().find_map(|task| cause(world, task));
+    let note = note.or_else(|| finished_notes(world, service, now).pop());
+    Some(note.map_or_else(|| "no task became ready".to_owned(), |note| note.text))
+}
+
+/// Returns a note on a sleeping service whose last start failed.
+pub(super) fn failure_note(service: &Service, now: Nanos) -> Option<String> {
+    let failure = sleep::failure(service)?;
+    let ago = span(now.saturating_sub(sleep::slept_at(service)));
+    Some(format!(
+        "it had no ready task when it went idle {ago} ago, so connections may be refused: \
+         {failure}; see skep service logs {}",
+        service.name()
+    ))
+}
+
+impl Planner {
+    /// Stops the slot's tasks from before the service went to sleep, and keeps their records.
+    pub(super) fn stop_for_sleep(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
+        let slept_at = sleep::slept_at(service);
+        if slept_at == 0 {
+            return;
+        }
+        for task in draft.records(key) {
+            if task.wants_to_run() && task.meta().created_at_ns < slept_at {
+                self.stop(draft, &task, TaskState::Shutdown, Because::ScaleDown);
+            }
+        }
+    }
+
+    /// Wakes the service with this name if it sleeps, because tasks of `dependent` wait for it.
+    pub(super) fn wake_dependency(&mut self, draft: &mut Draft, name: &str, dependent: &Service) {
+        let found = draft.world.service_named(name);
+        let Some(service) = found.filter(|service| sleep::is_asleep(service)) else {
+            return;
+        };
+        let mut service = Service::clone(service);
+        let cause = format!("{} depends on it", dependent.name());
+        sleep::rescale(&mut service, 0, 1, &cause, draft.now);
+        let applied = draft.put_service(service);
+        self.observe(&applied);
+    }
+
+    /// Drops the failure of a service's last start once it is awake again.
+    pub(super) fn forget_failed_start(&mut self, draft: &mut Draft, service_id: &str) {
+        let has_failed = |s: &Service| s.sleep.iter().any(|sleep| !sleep.failure.is_empty());
+        let service = draft.service(service_id);
+        let Some(service) = service.filter(|s| has_failed(s) && s.replicas() > 0) else {
+            return;
+        };
+        let mut service = Arc::unwrap_or_clone(service);
+        service.sleep.get_or_insert_default().failure.clear();
+        let applied = draft.put_service(service);
+        self.observe(&applied);
+    }
+}

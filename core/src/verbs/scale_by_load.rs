@@ -1,0 +1,89 @@
+//! Changes of a service's replicas that no operator asks for: by load, to zero, and back.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{
+    ScaleByLoad, Service, Sleep, UpdateStatus, scale_by_load::Step, update_status::State,
+};
+use skep_proto::{Error, Result};
+
+use super::{Context, Execution, put};
+use crate::planner::why_none_is_ready;
+use crate::resolve;
+use crate::state::service::{REPLICAS_MAX, addresses, sleep};
+
+/// Sets the number of replicas that load asks for, or takes a step towards zero. This is no update:
+/// a rollback still reverts an operator's last change, and keeps the new number.
+pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Execution> {
+    let found = resolve::service(context.world, &verb.service)?;
+    if verb.waited_ns > 0 {
+        return Ok(waited(context, found, verb.waited_ns));
+    }
+    let spec = found
+        .spec
+        .as_ref()
+        .filter(|spec| spec.scaling.is_some() && !spec.stopped && spec.replicas() == verb.from);
+    let is_reopened = verb.step() == Step::Sleep && !sleep::is_closing(found);
+    if spec.is_none() || verb.replicas > REPLICAS_MAX || is_reopened {
+        return Err(Error::precondition(format!(
+            "service {} was changed in the meantime",
+            found.name()
+        )));
+    }
+    let mut service = Service::clone(found);
+    let (from, cause, now) = (verb.from, &verb.cause, context.now);
+    match verb.step() {
+        Step::None => sleep::rescale(&mut service, from, verb.replicas, cause, now),
+        Step::Close => service.sleep.get_or_insert_default().closing = true,
+        Step::Reopen => service.sleep.get_or_insert_default().closing = false,
+        Step::Sleep => {
+            sleep::rescale(&mut service, from, 0, cause, now);
+            service.sleep = Some(Sleep {
+                closing: false,
+                at_ns: now,
+                failure: why_none_is_ready(context.world, found, now).unwrap_or_default(),
+            });
+        }
+    }
+    for spec in service.spec.iter().chain(&service.previous_spec) {
+        addresses::validate(spec).map_err(|e| e.on(format!("service {}", found.name())))?;
+    }
+    Ok(context.acknowledge(found.id(), vec![put(service)], Vec::new()))
+}
+
+/// Wakes a sleeping service whose tasks `updated` changes. Its first task is then monitored like that
+/// of any update, instead of failing for the next visitor.
+pub(super) fn wake_for_update(
+    context: &Context<'_>,
+    found: &Service,
+    mut updated: Service,
+) -> Service {
+    let replicas = updated.replicas().max(sleep::is_asleep(&updated).into());
+    let is_release = updated.template_version != found.template_version;
+    if !sleep::is_asleep(found) || !is_release || replicas == 0 {
+        return updated;
+    }
+    let cause = "its update has to be verified";
+    sleep::rescale(&mut updated, 0, replicas, cause, context.now);
+    updated.update_status.get_or_insert_with(|| UpdateStatus {
+        state: State::Updating.into(),
+        started_at_ns: context.now,
+        state_since_ns: context.now,
+        message: "update in progress".to_owned(),
+        slots: replicas,
+        ..UpdateStatus::default()
+    });
+    updated
+}
+
+/// Records how long the connection that started the first task was held. Ignores later reports of
+/// other connections.
+fn waited(context: &Context<'_>, found: &Arc<Service>, waited_ns: i64) -> Execution {
+    let mut service = Arc::unwrap_or_clone(found.clone());
+    let first = service.scaled.as_mut();
+    let first = first.filter(|last| last.from == 0 && last.waited_ns == 0);
+    let changes = first.map(|last| last.waited_ns = waited_ns);
+    let changes = changes.map(|()| put(service)).into_iter().collect();
+    context.acknowledge(found.id(), changes, Vec::new())
+}

@@ -1,0 +1,66 @@
+//! Combines the hosts' counts of connections into evidence that a service is unused.
+//!
+//! Every host that is not down has to count. One that is down may still forward connections, but these
+//! also pass the host of their task, which has to count in any case.
+
+use std::sync::{Arc, PoisonError};
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Node, NodeState, Service};
+
+use super::reign::Reign;
+use crate::engine::scaling::Evidence;
+use crate::metrics::Store;
+use crate::state::World;
+use crate::state::service::sleep::is_closing;
+
+/// Counts of all hosts, for one pass over the services.
+pub(super) struct Counts<'a> {
+    reign: &'a Reign,
+    world: &'a World,
+    /// The host with the oldest count, once it was looked for.
+    oldest: Option<(u64, &'a Arc<Node>)>,
+}
+
+impl<'a> Counts<'a> {
+    pub fn new(reign: &'a Reign, world: &'a World) -> Self {
+        Self {
+            reign,
+            world,
+            oldest: None,
+        }
+    }
+
+    /// Returns the evidence on a service, and the host whose count is the oldest.
+    pub fn evidence(&mut self, service: &Service) -> (Evidence, Option<&'a Node>) {
+        let loads = self.reign.loads.lock();
+        let loads = loads.unwrap_or_else(PoisonError::into_inner);
+        let world = self.world;
+        let present = || world.nodes().filter(|node| node.state() != NodeState::Down);
+        self.oldest = self.oldest.or_else(|| oldest(&loads, present()));
+        let tasks = world.tasks_of_service(service.id());
+        let live = tasks.filter(|task| task.is_live());
+        let hosts = oldest(&loads, live.filter_map(|task| world.node(&task.node_id)));
+        let last = self
+            .oldest
+            .into_iter()
+            .chain(hosts)
+            .min_by_key(|(at, _)| *at);
+        let forwards = |node: &Arc<Node>| loads.forwards(node.id(), service.id());
+        let nanos = |ns: u64| i64::try_from(ns).unwrap_or(i64::MAX);
+        let evidence = Evidence {
+            used_at: nanos(loads.used_at(service.id())),
+            counted_at: nanos(last.map_or(0, |(at, _)| at)),
+            is_forwarded: !is_closing(service) || present().any(forwards),
+        };
+        (evidence, last.map(|(_, node)| &**node))
+    }
+}
+
+fn oldest<'a>(
+    loads: &Store,
+    nodes: impl Iterator<Item = &'a Arc<Node>>,
+) -> Option<(u64, &'a Arc<Node>)> {
+    let counts = nodes.map(|node| (loads.counted_at(node.id()), node));
+    counts.min_by_key(|(at, _)| *at)
+}
