@@ -22,6 +22,7 @@ mod parse;
 pub mod stack;
 mod stall;
 pub mod suggest;
+mod terms;
 pub mod text;
 pub mod top;
 pub mod ui;

@@ -1,12 +1,13 @@
 //! Resolves a reference to an object: a full id, a name in any case, or an unambiguous id
-//! prefix.
+//! prefix. Errors suggest similar names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use skep_proto::names::Words;
 use skep_proto::objects::{Filed, Identified};
-use skep_proto::v1::{Config, Network, Node, Secret, Service, SwarmVolume, Task};
-use skep_proto::{Code, Error, Result};
+use skep_proto::v1::{Config, Network, Node, NodeState, Secret, Service, SwarmVolume, Task};
+use skep_proto::{Code, Error, Result, suggest};
 
 use crate::state::World;
 
@@ -26,6 +27,7 @@ pub fn service<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Service>
     one("service", reference, matches.collect(), |s| {
         s.name().to_owned()
     })
+    .map_err(suggesting(reference, world.services().map(|s| s.name())))
 }
 
 /// Returns the secret that `reference` refers to; by name, the newest revision.
@@ -41,6 +43,7 @@ pub fn secret<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Secret>> 
     one("secret", reference, matches.collect(), |s| {
         s.name().to_owned()
     })
+    .map_err(suggesting(reference, world.secrets().map(|s| s.name())))
 }
 
 /// Returns the config that `reference` refers to; by name, the newest revision.
@@ -56,13 +59,15 @@ pub fn config<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Config>> 
     one("config", reference, matches.collect(), |c| {
         c.name().to_owned()
     })
+    .map_err(suggesting(reference, world.configs().map(|c| c.name())))
 }
 
 /// Returns the volume with exactly this name, as engines know no other way to refer to one.
 pub fn volume<'a>(world: &'a World, name: &str) -> Result<&'a Arc<SwarmVolume>> {
     not_empty("volume", name)?;
     let found = world.volume(name);
-    found.ok_or_else(|| Error::not_found("volume", name))
+    let names = world.volumes().map(|volume| volume.name.as_str());
+    found.ok_or_else(|| Error::not_found("volume", name).suggest(name, names))
 }
 
 /// Returns the network that `reference` refers to. One that was removed and waits for its
@@ -81,6 +86,10 @@ pub fn network<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Network>
     one("network", reference, matches.collect(), |n| {
         n.name().to_owned()
     })
+    .map_err(suggesting(
+        reference,
+        world.networks().filter(|n| !n.removed).map(|n| n.name()),
+    ))
 }
 
 /// Returns the node that `reference` refers to, also by its hostname or the name that an
@@ -98,11 +107,31 @@ pub fn node<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Node>> {
         })
         .collect();
     if !named.is_empty() {
-        return one("node", reference, named, |n| n.id().to_owned());
+        return one_host(reference, named);
     }
     let matches = world.nodes().filter(|n| n.id().starts_with(reference));
     one("node", reference, matches.collect(), |n| {
         node_name(n).to_owned()
+    })
+    .map_err(suggesting(reference, world.nodes().map(|n| node_name(n))))
+}
+
+/// Returns the only node of a name. Several have it after a host has left and joined again, so the
+/// error shows which of them is down.
+fn one_host<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<&'a Arc<Node>> {
+    nodes.sort_by_key(|node| node.state() == NodeState::Down);
+    let down = nodes.last().copied();
+    let down = down.filter(|node| node.state() == NodeState::Down);
+    let describe = |node: &Node| match node.status.as_ref().map(|status| status.addr.as_str()) {
+        None | Some("") => node.state().word().to_owned(),
+        Some(addr) => format!("{}, at {addr}", node.state().word()),
+    };
+    one("node", name, nodes, describe).map_err(|error| match down {
+        Some(down) => error.hint(format!(
+            "use the id; skep node rm {} removes the one that is down",
+            down.id()
+        )),
+        None => error.hint("use the id"),
     })
 }
 
@@ -128,7 +157,43 @@ pub fn task<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Task>> {
         return newest.ok_or_else(|| Error::not_found("task", reference));
     }
     let matches = world.tasks().filter(|t| t.id().starts_with(reference));
-    one("task", reference, matches.collect(), |t| t.short_name())
+    one("task", reference, matches.collect(), |t| t.short_name()).map_err(|error| {
+        match (error.code(), similar_services(world, reference)) {
+            (Code::NotFound, Some(hint)) => error.hint(hint),
+            _ => error,
+        }
+    })
+}
+
+/// Returns a hint with the services that the name of an unknown service or task resembles.
+fn similar_services(world: &World, reference: &str) -> Option<String> {
+    let (name, slot) = reference.split_once('.').unwrap_or((reference, ""));
+    let meant = suggest::similar(name, world.services().map(|service| service.name()))?;
+    Some(match slot {
+        "" => format!("did you mean {meant}?"),
+        _ => format!("did you mean a task of {meant}?"),
+    })
+}
+
+/// Returns the error for a reference that is neither a service's nor a task's.
+pub fn no_service_or_task(world: &World, reference: &str) -> Error {
+    let lists = "skep service ls lists services, skep service ps SERVICE their tasks";
+    Error::new(
+        Code::NotFound,
+        format!("no such task or service: {reference}"),
+    )
+    .hint(similar_services(world, reference).unwrap_or_else(|| lists.to_owned()))
+}
+
+/// Returns a function that adds similar names to the error about an unknown object.
+fn suggesting<'a>(
+    reference: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> impl FnOnce(Error) -> Error {
+    move |error| match error.code() {
+        Code::NotFound => error.suggest(reference, names),
+        _ => error,
+    }
 }
 
 /// Returns the objects that `references` refer to: each once, in the order in which they are first named.
@@ -162,11 +227,7 @@ pub fn service_or_task(world: &World, reference: &str) -> Result<String> {
     }
     match task(world, reference) {
         Ok(task) => Ok(task.id().to_owned()),
-        Err(error) if error.code() == Code::NotFound => Err(Error::new(
-            Code::NotFound,
-            format!("no such task or service: {reference}"),
-        )
-        .hint("skep service ls lists services, skep service ps SERVICE their tasks")),
+        Err(error) if error.code() == Code::NotFound => Err(no_service_or_task(world, reference)),
         Err(error) => Err(error),
     }
 }
@@ -227,4 +288,41 @@ fn one<'a, T: Identified>(
     )
     .on(format!("{kind} {reference}"))
     .hint("write more of the id"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Swarm, create, host, node_state, spec};
+
+    #[test]
+    fn an_unknown_name_suggests_that_of_the_stack() {
+        let mut swarm = Swarm::founded();
+        swarm.ok(create(spec("shop_web")));
+        let world = &swarm.world;
+        let meant = "did you mean shop_web?";
+        assert_eq!(service(world, "web").unwrap_err().hint, meant);
+        assert_eq!(service_or_task(world, "web").unwrap_err().hint, meant);
+        let hint = task(world, "web.1").unwrap_err().hint;
+        assert_eq!(hint, "did you mean a task of shop_web?");
+        let hint = service(world, "mail").unwrap_err().hint;
+        assert_eq!(hint, "skep service ls lists what there is");
+    }
+
+    #[test]
+    fn an_ambiguous_host_name_shows_which_node_is_down() {
+        let mut swarm = Swarm::founded();
+        for id in ["first", "second"] {
+            swarm.put(Node {
+                description: Some(host("alpha")),
+                ..crate::testing::node(id)
+            });
+        }
+        swarm.apply(vec![node_state("first", NodeState::Down, 1)]);
+        let error = node(&swarm.world, "alpha").unwrap_err();
+        assert_eq!(error.code(), Code::Ambiguous);
+        assert!(error.message.contains("first (down"), "{error}");
+        assert!(error.message.contains("second (ready"), "{error}");
+        assert!(error.hint.contains("skep node rm first"), "{error:?}");
+    }
 }

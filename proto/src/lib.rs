@@ -70,6 +70,7 @@ pub mod registry;
 pub mod seal;
 #[cfg(feature = "transport")]
 pub mod shares;
+pub mod suggest;
 pub mod template;
 pub mod token;
 #[cfg(feature = "transport")]

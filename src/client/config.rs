@@ -122,9 +122,11 @@ impl Contexts {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                let names = self.names().unwrap_or_default();
                 return Err(
                     Error::new(Code::NotFound, format!("context {name} not found"))
-                        .hint("skep context ls lists what there is"),
+                        .hint("skep context ls lists what there is")
+                        .suggest(name, names.iter().map(String::as_str)),
                 );
             }
             Err(error) => return Err(failed("read", &path, &error)),

@@ -95,7 +95,7 @@ impl Endpoint {
             .connect_with_connector_lazy(connector);
         Self::Local {
             path: path.to_owned(),
-            transport: connected(channel),
+            transport: super::foreign::recognising(connected(channel), path),
         }
     }
 

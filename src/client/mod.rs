@@ -12,6 +12,7 @@ mod current;
 mod demotion;
 mod endpoint;
 mod follow;
+mod foreign;
 mod hold;
 mod lists;
 mod load;

@@ -55,7 +55,7 @@ impl Client {
         .await
     }
 
-    /// Opens a stream to the volumes of a node.
+    /// Opens a stream to the volumes or the engine of a node.
     pub async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream> {
         self.open(Reach {
             node: node.to_owned(),

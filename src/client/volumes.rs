@@ -184,7 +184,12 @@ impl Client {
     /// means the current copy.
     pub async fn volume(&self, reference: &str, sizes: bool) -> Result<HeldVolume> {
         let copies = self.volume_copies(reference, sizes).await?;
-        let held = copies.choose(reference)?;
+        let held = match copies.choose(reference) {
+            Err(error) if copies.volumes.held.is_empty() => {
+                return Err(self.with_similar_volumes(error, reference).await);
+            }
+            chosen => chosen?,
+        };
         let (name, node) = (&held.volume.name, &held.node);
         match copies.unreachable(&held) {
             None => Ok(held),
@@ -228,6 +233,13 @@ impl Client {
         } else {
             Ok(all)
         }
+    }
+
+    /// Adds the names of similar volumes of services to the error about an unknown one.
+    pub(crate) async fn with_similar_volumes(&self, error: Error, reference: &str) -> Error {
+        let (_, name) = split(reference);
+        let records = self.volume_records().await.unwrap_or_default();
+        error.suggest(name, records.iter().map(|record| record.name.as_str()))
     }
 
     /// Lists the swarm's records of volumes. Managers of older versions have none.

@@ -94,11 +94,17 @@ async fn verb(client: &Client, change: Change) -> Result<Verb> {
     })
 }
 
+/// Names the fields in warnings by their flags.
+fn in_flags(warnings: &[String]) -> Vec<String> {
+    let terms = crate::terms::Terms::flags([]);
+    warnings.iter().map(|w| terms.warning("", w)).collect()
+}
+
 /// Applies a change.
 pub(super) async fn make(client: &Client, change: Change) -> Result<Value> {
     let verb = verb(client, change).await?;
     let response = client.write(verb).await?;
-    Ok(json!({ "warnings": response.warnings }))
+    Ok(json!({ "warnings": in_flags(&response.warnings) }))
 }
 
 /// Returns the dry run of a change.
@@ -138,7 +144,7 @@ fn planned(plan: &PlanResponse) -> Value {
         "volumes": volumes.collect::<Vec<_>>(),
         "verdicts": verdicts.collect::<Vec<_>>(),
         "unplaced": plan.unplaced,
-        "warnings": plan.warnings,
+        "warnings": in_flags(&plan.warnings),
         "rolling": plan.rolling,
     })
 }

@@ -5,6 +5,7 @@ use skep_proto::v1::SwarmState;
 use skep_proto::{Code, Error};
 
 use crate::json::ConversionError;
+use crate::terms::Terms;
 
 /// Error response of Docker's API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,6 +82,14 @@ impl From<ConversionError> for ApiError {
 impl From<Error> for ApiError {
     /// Uses Swarm's message where it has one, else Skep's own with its hint.
     fn from(error: Error) -> Self {
+        let error = match Terms::Docker.error(&error) {
+            // One request of `docker stack deploy` follows another, so the service is named.
+            Some(mut error) if error.object.starts_with("service ") => {
+                error.field = format!("{}: {}", error.object, error.field);
+                error
+            }
+            translated => translated.unwrap_or(error),
+        };
         let text = match error.hint.as_str() {
             "" => error.to_string(),
             hint => format!("{error} ({hint})"),
@@ -167,7 +176,7 @@ mod tests {
         let (status, message) = converted(Error::invalid("name", "is empty").hint("give one"));
         assert_eq!(status, 400);
         assert!(
-            message.ends_with("desc = name: is empty (give one)"),
+            message.ends_with("desc = Name: is empty (give one)"),
             "{message}"
         );
     }

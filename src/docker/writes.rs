@@ -101,9 +101,11 @@ pub(super) async fn update_service(call: &Call<'_>, sent: Incoming) -> ApiResult
     json(StatusCode::OK, &answer)
 }
 
-/// Returns the warnings; null if there are none.
-fn warnings(done: &WriteResponse) -> Option<&[String]> {
-    (!done.warnings.is_empty()).then_some(done.warnings.as_slice())
+/// Returns the warnings about a service, with the names of Docker's fields; null if there are none.
+fn warnings(done: &WriteResponse) -> Option<Vec<String>> {
+    let service = crate::cli::service::name_in(done);
+    let translate = |warning: &String| crate::terms::Terms::Docker.warning(service, warning);
+    (!done.warnings.is_empty()).then(|| done.warnings.iter().map(translate).collect())
 }
 
 fn set_registry_auth(spec: &mut ServiceSpec, headers: &HeaderMap) -> Result<(), ApiError> {

@@ -1,8 +1,6 @@
 //! Fills a service spec with defaults, for `insertDefaults`.
 
-use skep_proto::defaults::{
-    RESTART_DELAY_NS_DEFAULT, STOP_GRACE_PERIOD_NS_DEFAULT, UPDATE_MONITOR_NS_DEFAULT,
-};
+use skep_proto::defaults::{RESTART_DELAY_NS_DEFAULT, STOP_GRACE_PERIOD_NS_DEFAULT};
 use skep_proto::v1::{
     DnsConfig, EndpointSpec, Placement, ResourceLimits, ResourceRequirements, Resources,
     RestartPolicy, ServiceSpec, UpdateConfig,
@@ -27,6 +25,7 @@ pub(crate) fn insert(spec: &mut ServiceSpec) {
         .delay_ns
         .get_or_insert(RESTART_DELAY_NS_DEFAULT);
     task.placement.get_or_insert_with(Placement::default);
+    let monitor_ns = spec.monitor_ns(None);
     for config in [&mut spec.update, &mut spec.rollback] {
         config
             .get_or_insert_with(|| UpdateConfig {
@@ -34,7 +33,7 @@ pub(crate) fn insert(spec: &mut ServiceSpec) {
                 ..UpdateConfig::default()
             })
             .monitor_ns
-            .get_or_insert(UPDATE_MONITOR_NS_DEFAULT);
+            .get_or_insert(monitor_ns);
     }
     spec.endpoint.get_or_insert_with(EndpointSpec::default);
 }

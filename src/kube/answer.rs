@@ -168,6 +168,9 @@ pub(super) fn warn(mut answer: Answer, warnings: &[String]) -> Answer {
 /// Converts a manager's error on an object.
 pub(super) fn failure(error: Error, about: &Target) -> Failure {
     let name = about.name.as_str();
+    let is_workload = error.object.starts_with("service ");
+    let translated = crate::terms::Terms::Kube.error(&error);
+    let error = translated.filter(|_| is_workload).unwrap_or(error);
     let why = match error.hint.as_str() {
         "" => error.message.clone(),
         hint => format!("{} ({hint})", error.message),

@@ -153,7 +153,9 @@ impl Session {
                 Ok(response) if response.warnings.is_empty() => {
                     News::Done(format!("Scales to {replicas}."))
                 }
-                Ok(response) => News::Refused(response.warnings.join("; ")),
+                Ok(response) => News::Refused(
+                    crate::terms::Terms::flags([]).warning("", &response.warnings.join("; ")),
+                ),
                 Err(error) if error.hint.is_empty() => News::Refused(error.to_string()),
                 Err(error) => News::Refused(format!("{error} ({})", error.hint)),
             };

@@ -18,6 +18,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use skep_proto::Error;
 
+use crate::terms::Terms;
 use plain::plain;
 pub use progress::Progress;
 use screen::Style;
@@ -43,6 +44,7 @@ pub struct Ui {
     color: bool,
     columns: Option<usize>,
     fixed_now_ns: Option<i64>,
+    terms: Terms,
 }
 
 impl std::fmt::Debug for Ui {
@@ -73,6 +75,7 @@ impl Ui {
                 Color::Auto => err_tty && !plain,
             },
             fixed_now_ns: None,
+            terms: Terms::flags(std::env::args_os().filter_map(|arg| arg.into_string().ok())),
         }
     }
 
@@ -88,6 +91,7 @@ impl Ui {
             color: false,
             columns,
             fixed_now_ns: Some(now_ns),
+            terms: Terms::flags([]),
         };
         (ui, captured)
     }
@@ -159,6 +163,18 @@ impl Ui {
         self.note(&format!("{label} {}\n", plain(text)));
     }
 
+    /// Prints the managers' warnings about a service, in the user's terms.
+    pub(crate) fn service_warnings(&mut self, service: &str, warnings: &[String]) {
+        for warning in warnings {
+            self.warning(&self.terms.warning(service, warning));
+        }
+    }
+
+    /// Sets the terms in which fields are named; at first they are flags.
+    pub(crate) fn set_terms(&mut self, terms: Terms) {
+        self.terms = terms;
+    }
+
     /// Prints a hint about what to do next.
     pub fn hint(&mut self, text: &str) {
         let label = self.styled(Style::Hint, "Hint:");
@@ -168,8 +184,15 @@ impl Ui {
     /// Prints an error with its object, its field and its hint.
     pub fn error(&mut self, error: &Error) {
         let label = self.styled(Style::Error, "Error:");
+        let translated = self.terms.error(error);
+        // A short name of a service may be part of any word in the message.
+        let mention = match translated.is_some() && error.object.starts_with("service ") {
+            true => error.object.as_str(),
+            false => name_of(&error.object),
+        };
+        let error = translated.as_ref().unwrap_or(error);
         let mut text = error.to_string();
-        if !error.object.is_empty() && !text.contains(name_of(&error.object)) {
+        if !text.contains(mention) {
             text = format!("{}: {text}", error.object);
         }
         self.note(&format!("{label} {}\n", plain(&text)));

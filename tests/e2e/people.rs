@@ -145,6 +145,7 @@ fn people_do_what_their_role_allows_until_it_is_revoked() {
     people.skep("eve", &["audit"]).expect_ok("an administrator");
     people.docker("eve", &["ps"]).expect_ok("docker ps");
 
+    an_administrator_builds_on_the_manager(&people);
     let kubectl = kubectl::roles_hold(&people);
 
     // Revoked through the other manager, a context is refused at once, and what it follows ends.
@@ -188,10 +189,41 @@ fn people_do_what_their_role_allows_until_it_is_revoked() {
     people.until_audited("ann", &of_ann);
     let of_dan = [
         "skep: service create shop_web done",
+        "skep: service create bank_web refused",
         "docker-tcp: service update shop_web done",
         "docker-tcp: service update web refused",
         "kubernetes: service scale shop_web done",
     ];
     people.until_audited("dan", &of_dan);
     people.until_audited("root", &["socket: context revoke ann done"]);
+}
+
+fn an_administrator_builds_on_the_manager(people: &People<'_>) {
+    let source = tempfile::tempdir().unwrap();
+    let steps = format!("FROM {IMAGE}\nCOPY motd /motd\n");
+    std::fs::write(source.path().join("Dockerfile"), steps).unwrap();
+    std::fs::write(source.path().join("motd"), "from afar\n").unwrap();
+    let source = source.path().to_str().unwrap();
+    let create = [
+        "service",
+        "create",
+        "--name",
+        "tmp-built",
+        "--update-monitor",
+        "1ms",
+    ];
+    let mount = ["--mount", "source=tmp-data,target=/data"];
+    let create = [&create[..], &mount, &["--build", source, "team/built:1"]].concat();
+    let said = people.skep("dan", &create);
+    said.expect_refusal(1, &["was not built", "needs an administrator's context"]);
+    people.skep("eve", &create).expect_ok("a build");
+    let motd = people.skep("eve", &["service", "exec", "tmp-built", "cat", "/motd"]);
+    assert_eq!(motd.out, "from afar\n", "{motd}");
+
+    // The log has the node's answer, and not only that the role allows the call.
+    let said = people.skep("eve", &["volume", "rm", "tmp-data"]);
+    assert_eq!(said.code, 1, "{said}");
+    let calls = ["skep: engine access ", "skep: volume rm tmp-data refused"];
+    people.until_audited("eve", &calls);
+    people.lab.ok(1, &["service", "rm", "tmp-built"]);
 }

@@ -72,6 +72,7 @@ configs:
     assert_eq!(said.code, 1, "{said}");
     assert!(said.out.contains("config shop_site: create"), "{said}");
     assert!(said.out.contains("shop_web: create"), "{said}");
+    assert!(!said.err.contains("does not exist yet"), "{said}");
     assert_eq!(lab.ok(1, &["service", "ls", "-q"]), "");
 
     let said = lab.skep(1, &deploy);

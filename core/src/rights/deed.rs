@@ -247,6 +247,8 @@ pub fn way_in(what: Option<&What>) -> (ContextRole, &'static str, &str) {
         Some(What::OfferVolume(_) | What::FetchVolume(_)) => (Administrator, "volume move", ""),
         Some(What::TryBackupDestination(_)) => (Administrator, "swarm update --backup-to", ""),
         Some(What::Usage(_)) => (Viewer, "stats", ""),
+        // Access to an engine is root on its host.
+        Some(What::Engine(_)) => (Administrator, "engine access", ""),
         // A way that this version does not know.
         None => (Administrator, "this", ""),
     }

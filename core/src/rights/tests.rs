@@ -83,6 +83,7 @@ const WAYS: &[(&str, [bool; 4])] = &[
     ("write_volume",  [NO, NO, YES, YES]),
     ("read_backup",   [NO, NO, YES, YES]),
     ("try_backup_destination", [NO, NO, NO, YES]),
+    ("engine",        [NO, NO, NO,  YES]),
     // Steps of a move, between managers and nodes.
     ("offer_volume",  [NO, NO, NO,  YES]),
     ("fetch_volume",  [NO, NO, NO,  YES]),

@@ -1,5 +1,6 @@
 //! Validation helpers shared by the rules of all resources. Each error names the field's
-//! path, what is wrong with it, and what is allowed.
+//! path, what is wrong with it, and what is allowed. Messages and hints name other fields by their
+//! paths, too, and never by a flag: each interface translates paths to its user's terms.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ const SECOND_NS: Nanos = 1_000_000_000;
 /// Creates an error about two fields whose values exclude each other.
 pub(super) fn conflict(field: &str, other: &str, what: impl AsRef<str>) -> Error {
     Error::invalid(field, format!("{}, as does {other}", what.as_ref()))
-        .hint(format!("change or remove one of {other} and {field}"))
+        .hint("change or remove one of them")
 }
 
 /// Creates an error about two fields that contradict each

@@ -164,8 +164,8 @@ fn for_several(
     match kind {
         VolumeKind::Single => Some(format!(
             "volume {name} has a single copy{}, so all tasks of {service} run there and share it; for a \
-             copy on each node mount it with volume-kind=per-node, for one per replica name it \
-             {name}-{{{{.Task.Slot}}}}",
+             copy on each node set task.container.mounts.volume_kind to per-node, for one per replica \
+             name it {name}-{{{{.Task.Slot}}}}",
             volume
                 .current()
                 .map_or(String::new(), |copy| format!(", on {}", copy.hostname))
@@ -223,7 +223,7 @@ fn of_place(
     wants_single.then(|| {
         format!(
             "volume {name} stays {} while tasks mount it on several nodes, so {} may start on another \
-             copy; volume-kind=single takes effect once they run on one node",
+             copy; the kind single takes effect once they run on one node",
             VolumeKind::PerNode.word(),
             spec.name
         )

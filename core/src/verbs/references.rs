@@ -115,7 +115,9 @@ fn network(world: &World, field: &str, reference: &str) -> Result<String> {
             Code::NotFound => format!("make it first: skep network create {reference}"),
             _ => e.hint.clone(),
         };
-        Error::invalid(field, e.message).hint(hint)
+        let networks = world.networks().filter(|network| !network.removed);
+        let error = Error::invalid(field, e.message).hint(hint);
+        error.suggest(reference, networks.map(|network| network.name()))
     })?;
     if found.is_ingress() {
         return Err(Error::invalid(
@@ -133,8 +135,12 @@ fn network(world: &World, field: &str, reference: &str) -> Result<String> {
 fn one(world: &World, kind: Kind, field: &str, reference: &mut FileReference) -> Result<()> {
     let word = kind.word();
     let missing = |what: &str| {
-        Error::invalid(field, format!("{word} not found: {what}"))
-            .hint(format!("skep {word} ls lists what there is"))
+        let error = Error::invalid(field, format!("{word} not found: {what}"))
+            .hint(format!("skep {word} ls lists what there is"));
+        match kind {
+            Kind::Secret => error.suggest(what, world.secrets().map(|secret| secret.name())),
+            _ => error.suggest(what, world.configs().map(|config| config.name())),
+        }
     };
     if reference.id.is_empty() && reference.name.is_empty() {
         // Malformed references are reported by the spec's validation.

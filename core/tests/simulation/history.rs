@@ -354,7 +354,10 @@ impl History {
             if let Some(at) = later.filter(|_| self.has_volumes && idle > 20) {
                 self.swarm.now = at;
             }
-            let rests = !said && !decided && self.swarm.last.wake_at.is_none();
+            // A job's task takes any number of steps, without a report.
+            let mut tasks = self.swarm.world.tasks();
+            let works = tasks.any(|task| task.desired() == TaskState::Complete && task.is_live());
+            let rests = !said && !decided && !works && self.swarm.last.wake_at.is_none();
             quiet = if rests { quiet + 1 } else { 0 };
             if quiet > 20 {
                 break;

@@ -18,6 +18,7 @@ mod managers;
 mod names;
 mod parts;
 mod past;
+mod pending;
 mod places;
 mod prepare;
 mod quorum;

@@ -75,11 +75,7 @@ pub(super) fn running<'a>(world: &'a World, reference: &str) -> Result<&'a Task>
         return Err(not_service);
     }
     let task = resolve::task(world, reference).map_err(|error| match error.code() {
-        Code::NotFound => Error::new(
-            Code::NotFound,
-            format!("no such task or service: {reference}"),
-        )
-        .hint("skep service ls lists services, skep service ps SERVICE their tasks"),
+        Code::NotFound => resolve::no_service_or_task(world, reference),
         _ => error,
     })?;
     Some(task.as_ref()).filter(is_running).ok_or_else(|| {
@@ -183,6 +179,7 @@ pub(super) fn what(reach: &Reach) -> String {
         Some(What::Ways(ways)) => format!("try {} ways", ways.ways.len()),
         Some(What::Ports(_)) => "list its image's ports".to_owned(),
         Some(What::Port(port)) => format!("connect to port {}", port.number),
+        Some(What::Engine(_)) => "connect to its engine".to_owned(),
         Some(What::ListVolumes(_)) => "list volumes".to_owned(),
         Some(What::RemoveVolume(volume)) => format!("remove volume {}", volume.name),
         Some(What::ReadVolume(volume)) => format!("read volume {}", volume.name),

@@ -8,19 +8,28 @@ use skep_proto::v1::{AuditRecord, Object, Reach, WriteResponse, object};
 use skep_proto::{Code, Error, Result};
 
 use super::call::Call;
+use super::pending::Pending;
 use super::resolve;
 use super::service::ControlService;
 use crate::state::World;
 
 impl ControlService {
-    /// Records a write that was made, or refused to the caller. Other errors changed nothing.
-    pub(super) fn record_write(&self, call: &Call, deed: Deed, answer: &Result<WriteResponse>) {
+    /// Records a write that was made or refused. One that is going to be retried is left out.
+    pub(super) fn record_write(
+        &self,
+        call: &Call,
+        deed: Deed,
+        answer: Result<&WriteResponse, &Error>,
+    ) {
         let refused = match answer {
             Ok(_) => String::new(),
-            Err(error) if matches!(error.code(), Code::Permission | Code::Timeout) => {
-                error.to_string()
-            }
-            Err(_) => return,
+            Err(error) => match error.code() {
+                Code::Permission | Code::Timeout => error.to_string(),
+                Code::Precondition | Code::Exists | Code::Unsupported => error.message.clone(),
+                // Its message may quote arguments or variables.
+                Code::Invalid => "the request is not valid".to_owned(),
+                _ => return,
+            },
         };
         let object = match (deed.object.as_str(), answer) {
             // The service's name was invented for this request.
@@ -29,28 +38,60 @@ impl ControlService {
             ("self", _) if deed.action.starts_with("node ") => self.hostname(),
             _ => deed.object,
         };
-        self.record(call, deed.action, object, String::new(), refused);
-    }
-
-    /// Records a connection to a container, unless it shows only what the lists of tasks show, too.
-    pub(super) fn record_reach(&self, call: &Call, reach: &Reach, task: &str, refused: &str) {
-        let (_, action, detail) = way_in(reach.what.as_ref());
-        if matches!(action, "top" | "stats" | "image ports" | "volume ls") && refused.is_empty() {
+        if call.from_manager {
             return;
         }
-        let (detail, refused) = (detail.to_owned(), refused.to_owned());
-        let name = name_in(&self.world(), task);
-        self.record(call, action, name, detail, refused);
+        let record = AuditRecord {
+            refused,
+            ..self.about(&call.origin, deed.action, object)
+        };
+        match answer.map_err(Error::code) {
+            Ok(_) | Err(Code::Permission | Code::Timeout) => self.audit_log().write(record),
+            // Programs repeat these until they succeed.
+            Err(_) => self.audit_log().read(record),
+        }
     }
 
-    fn record(&self, call: &Call, action: &str, object: String, detail: String, refused: String) {
+    /// Records a connection to a container or a node that the caller's role does not allow.
+    pub(super) fn record_forbidden(&self, call: &Call, reach: &Reach, error: &Error) {
         if !call.from_manager {
-            let record = AuditRecord {
-                detail,
-                refused,
-                ..self.about(&call.origin, action, object)
-            };
-            self.audit_log().write(record);
+            self.audit_log().write(AuditRecord {
+                refused: error.message.clone(),
+                ..self.about_reach(call, reach)
+            });
+        }
+    }
+
+    /// Prepares the record of a connection, unless it shows only what the lists of tasks show, too.
+    pub(super) fn pending(&self, call: &Call, reach: &Reach) -> Pending {
+        let (_, action, _) = way_in(reach.what.as_ref());
+        let is_listing = matches!(action, "top" | "stats" | "image ports" | "volume ls");
+        let record = (!is_listing && !call.from_manager).then(|| self.about_reach(call, reach));
+        Pending::new(self.audit_log().clone(), record, reach.what.as_ref())
+    }
+
+    /// Creates the record of a connection. Its object is a task, a volume, or else a node.
+    fn about_reach(&self, call: &Call, reach: &Reach) -> AuditRecord {
+        let world = self.world();
+        let (_, action, detail) = way_in(reach.what.as_ref());
+        let (object, detail) = match (reach.node.as_str(), detail.to_owned()) {
+            ("", detail) => (name_in(&world, &reach.reference), detail),
+            (node, volume) if volume.is_empty() => (node_name(&world, node), volume),
+            (node, volume) => (volume, node_name(&world, node)),
+        };
+        AuditRecord {
+            detail,
+            ..self.about(&call.origin, action, object)
+        }
+    }
+
+    /// Records a call that clients repeat when they reconnect, with the error that refused it.
+    pub(super) fn record_outcome(&self, call: &Call, object: &str, refused: Option<&Error>) {
+        if !call.from_manager {
+            self.audit_log().read(AuditRecord {
+                refused: refused.map(|e| e.message.clone()).unwrap_or_default(),
+                ..self.about(&call.origin, call.action, object.to_owned())
+            });
         }
     }
 
@@ -142,6 +183,12 @@ fn name_in(world: &World, reference: &str) -> String {
         Ok(task) => companions::reference(&task.short_name(), container),
         Err(_) => reference.to_owned(),
     }
+}
+
+fn node_name(world: &World, reference: &str) -> String {
+    let node = resolve::node(world, reference);
+    node.map_or(reference, |node| resolve::node_name(node))
+        .to_owned()
 }
 
 fn name_of(done: &WriteResponse) -> String {

@@ -1,5 +1,6 @@
 //! The gRPC service: authorizes callers, sets deadlines and dispatches calls.
 
+mod connect;
 mod foresight;
 
 use std::sync::Arc;
@@ -9,8 +10,6 @@ use futures_util::stream::BoxStream;
 use prost::Message;
 use skep_core::rights::Deed;
 use skep_proto::access::ANSWER_BYTES_MAX;
-use skep_proto::companions;
-use skep_proto::objects::Identified;
 use skep_proto::transport::Origin;
 use skep_proto::unlock::UnlockKey;
 use skep_proto::v1::control_server::{Control, ControlServer};
@@ -35,11 +34,11 @@ use super::past::Past;
 use super::places::Places;
 use super::prepare::prepare;
 use super::quorum::check_demotion;
-use super::reach::{named, opened, running};
+use super::reach::opened;
 use super::read::{self, View};
 use super::stream::{Ending, until};
 use super::watch::Watcher;
-use super::{backup, containers, managers, reach, volumes};
+use super::{backup, containers, managers, volumes};
 use crate::audit::{AuditLog, Filter};
 use crate::clock::now_ns;
 use crate::seam::Leadership;
@@ -311,7 +310,7 @@ impl Control for ControlService {
         };
         let mut answer = self.write_checked(&mut call, request.into_inner()).await;
         if let Some(deed) = deed {
-            self.record_write(&call, deed, &answer);
+            self.record_write(&call, deed, answer.as_ref());
         }
         if let Ok(response) = &mut answer {
             response
@@ -438,35 +437,12 @@ impl Control for ControlService {
     ) -> Result<Response<Self::ReachStream>, Status> {
         let call = self.call(&request, "Reach", "a way into containers")?;
         let slot = self.reached.take(&call.caller)?;
-        let (mut reach, requests) = opened(request.into_inner()).await?;
+        let (reach, requests) = opened(request.into_inner()).await?;
         // The forwarding manager has chosen the task and adds its names.
         let responses = if call.forwarded {
             self.parts.reach.reach(reach, requests, true).await?
-        } else if !reach.node.is_empty() {
-            let world = self.fresh(&call).await?;
-            let node = reach.node.clone();
-            if let Err(error) = call.rights.reach(reach.what.as_ref()) {
-                self.record_reach(&call, &reach, &node, &error.message);
-                return Err(error.into());
-            }
-            self.record_reach(&call, &reach, &node, "");
-            volumes::reach(&self.parts, &world, &call.caller, reach, requests).await?
         } else {
-            let world = self.fresh(&call).await?;
-            if let Err(error) = call.rights.reach(reach.what.as_ref()) {
-                self.record_reach(&call, &reach, &reach.reference, &error.message);
-                return Err(error.into());
-            }
-            let (reference, container) = companions::split(&reach.reference);
-            let task = running(&world, reference)?;
-            containers::of_task(&world, task, container)?;
-            let name = companions::reference(&task.short_name(), container);
-            let id = companions::reference(task.id(), container);
-            reach::log(&world, &call.caller, task, &reach);
-            self.record_reach(&call, &reach, &name, "");
-            reach.reference = id;
-            let responses = self.parts.reach.reach(reach, requests, false).await?;
-            named(responses, &world, task)
+            self.connect(&call, reach, requests).await?
         };
         let responses = until(responses, self.ending(&call), slot);
         Ok(Response::new(responses))
@@ -477,14 +453,15 @@ impl Control for ControlService {
         request: Request<EndManagerRequest>,
     ) -> Result<Response<EndManagerResponse>, Status> {
         let call = self.call(&request, "EndManager", "drill")?;
-        self.record_read(&call, call.action, "");
         let end = self
             .parts
             .ender
             .end(request.into_inner(), call.caller.remote());
-        tokio::time::timeout_at(call.deadline.into(), end)
-            .await
-            .map_err(|_| Error::new(Code::Timeout, "the network was not cut in time"))??;
+        let late = |_| Err(Error::new(Code::Timeout, "the network was not cut in time"));
+        let ended = tokio::time::timeout_at(call.deadline.into(), end).await;
+        let ended = ended.unwrap_or_else(late);
+        self.record_outcome(&call, "", ended.as_ref().err());
+        ended?;
         Ok(Response::new(EndManagerResponse {}))
     }
 
@@ -579,14 +556,10 @@ impl Control for ControlService {
         let call = self.call(&request, "MoveVolume", "volume move")?;
         let slot = self.streams.take(&call.caller)?;
         let world = self.fresh(&call).await?;
-        let asked = request.get_ref();
-        self.record_read(
-            &call,
-            call.action,
-            &format!("{}/{}", asked.from, asked.name),
-        );
-        let moved =
-            volumes::begin_move(&self.parts, world, &call.caller, request.into_inner()).await?;
-        Ok(Response::new(until(moved, self.ending(&call), slot)))
+        let asked = request.into_inner();
+        let name = asked.name.clone();
+        let moved = volumes::begin_move(&self.parts, world, &call.caller, asked).await;
+        self.record_outcome(&call, &name, moved.as_ref().err());
+        Ok(Response::new(until(moved?, self.ending(&call), slot)))
     }
 }

@@ -21,11 +21,14 @@ pub(super) fn subject(world: &World, reference: &str) -> Result<String> {
         Ok(node) => Ok(node.id().to_owned()),
         Err(error) if error.code() == Code::Ambiguous => Err(error),
         Err(_) if not_found.code() != Code::NotFound => Err(not_found),
-        Err(_) => Err(Error::new(
-            Code::NotFound,
-            format!("no such service, task, node or stack: {reference}"),
-        )
-        .hint("skep explain alone shows all that is wrong")),
+        Err(_) => {
+            let services = world.services().map(|service| service.name());
+            let nodes = world.nodes().map(|node| resolve::node_name(node));
+            let message = format!("no such service, task, node or stack: {reference}");
+            Err(Error::new(Code::NotFound, message)
+                .hint("skep explain alone shows all that is wrong")
+                .suggest(reference, services.chain(nodes)))
+        }
     }
 }
 

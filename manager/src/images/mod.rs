@@ -106,20 +106,23 @@ impl ImagesService {
         let world = self.follow.world();
         let path = format!("/skep.v1.Images/{method}");
         let admitted = admit(&world, request, &path, action);
-        let refused = match &admitted {
-            Err(error) if error.code() == Code::Permission => error.to_string(),
-            Ok(_) if method == "Push" => String::new(),
-            _ => return admitted.map(|_| ()),
-        };
-        if let Some(audit) = &self.audit {
-            let origin = Origin::of(request);
-            let object = reference.to_owned();
-            audit.write(AuditRecord {
-                refused,
-                ..about(&origin, action, object, &world, &self.node_id)
-            });
+        if let Err(error) = &admitted
+            && error.code() == Code::Permission
+        {
+            self.record(&Origin::of(request), action, reference, Some(error));
         }
         admitted.map(|_| ())
+    }
+
+    /// Records a call in the audit log, with the error that refused it.
+    fn record(&self, origin: &Origin, action: &str, reference: &str, refused: Option<&Error>) {
+        if let Some(audit) = &self.audit {
+            let (world, object) = (self.follow.world(), reference.to_owned());
+            audit.write(AuditRecord {
+                refused: refused.map(Error::to_string).unwrap_or_default(),
+                ..about(origin, action, object, &world, &self.node_id)
+            });
+        }
     }
 
     async fn held(&self, node: &skep_proto::v1::Node, reference: &str) -> Result<NodeImages> {
@@ -230,10 +233,12 @@ impl Images for ImagesService {
     }
 
     async fn push(&self, request: Request<PushImageRequest>) -> Answer<Self::PushStream> {
-        self.admit(&request, "Push", "image push", &request.get_ref().reference)?;
-        Ok(Response::new(
-            self.push_from_here(request.into_inner()).await?,
-        ))
+        let (action, reference) = ("image push", request.get_ref().reference.clone());
+        self.admit(&request, "Push", action, &reference)?;
+        let origin = Origin::of(&request);
+        let pushed = self.push_from_here(request.into_inner()).await;
+        self.record(&origin, action, &reference, pushed.as_ref().err());
+        Ok(Response::new(pushed?))
     }
 
     async fn locate(&self, request: Request<LocateImageRequest>) -> Answer<ImageSources> {

@@ -170,6 +170,7 @@ fn add_feature(dice: &mut Dice, spec: &mut ServiceSpec) {
         6 => {
             container.health = Some(HealthCheck {
                 test: vec!["CMD".to_owned(), "true".to_owned()],
+                interval_ns: SECOND,
                 ..HealthCheck::default()
             });
         }

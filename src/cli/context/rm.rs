@@ -1,6 +1,7 @@
 //! `skep context rm`
 
 use clap_complete::ArgValueCandidates;
+use skep_proto::Code;
 
 use crate::cli::each::Each;
 use crate::cli::{CommandResult, completion};
@@ -24,8 +25,24 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     let contexts = Contexts::of_user()?;
     let mut each = Each::default();
     for name in &args.names {
-        if each.went(ui, contexts.remove(name, args.force)).is_some() {
+        let removed = contexts
+            .remove(name, args.force)
+            .map_err(|error| match error.code() {
+                Code::NotFound => {
+                    let hint = format!(
+                        "{}; for one of another host: skep context revoke {name}",
+                        error.hint
+                    );
+                    error.hint(hint)
+                }
+                _ => error,
+            });
+        if each.went(ui, removed).is_some() {
             ui.line(name)?;
+            ui.hint(&format!(
+                "this revoked nothing, it only removed this host's copy; to end the rights of every \
+                 copy, run skep context revoke {name} on a manager"
+            ));
         }
     }
     each.end()

@@ -356,9 +356,11 @@ impl Wait {
             UpdateProgress::UnderWay => {
                 progress.footer(&update::progress(service));
                 self.note_progress(service, view, now);
+                // Time that the health check adds to the monitor period is no lack of progress.
+                let excused = now.checked_sub(added_monitor(service)).unwrap_or(now);
                 return self
                     .hopeless(view.hopeless(name), now)
-                    .or_else(|| self.too_slow(name, view, waiting, now));
+                    .or_else(|| self.too_slow(name, view, waiting, excused));
             }
             UpdateProgress::Nothing => {}
         }
@@ -439,6 +441,17 @@ impl Wait {
     }
 }
 
+/// Returns by how much the service's health check prolongs the default monitor period.
+fn added_monitor(service: &Service) -> Duration {
+    let ns = service
+        .spec
+        .as_ref()
+        .map_or(0, |spec| spec.monitor_ns(None));
+    Duration::from_nanos(u64::try_from(ns - MONITOR_NS).unwrap_or(0))
+}
+
+/// Returns how long tasks are watched outside an update. Nothing is rolled back then, so the health
+/// check does not prolong it.
 fn monitor(service: &Service, view: &View) -> Duration {
     if view.is_empty() {
         return Duration::ZERO;

@@ -1,26 +1,92 @@
-//! Builds images with Docker's CLI on this manager's engine, before a service uses them.
+//! Builds images with Docker's CLI on the manager's engine, before a service uses them.
 
 use std::process::Stdio;
 
-use skep_proto::{Error, Result};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use skep_proto::objects::Identified;
+use skep_proto::v1::ReachEngine;
+use skep_proto::v1::reach::What;
+use skep_proto::{Code, Error, Result};
 use tokio::io::AsyncWriteExt;
+use tokio::net::UnixListener;
 use tokio::process::Command;
 
+use super::reach::port_forward::join;
 use crate::client::Client;
 use crate::stack::Build;
 use crate::ui::Ui;
 
-/// Builds `image`; Docker's output goes to stderr.
+/// Maximum concurrent connections of Docker's CLI to a remote engine; further ones wait.
+const CONNECTIONS_MAX: usize = 32;
+
+/// Builds `image`; Docker's output goes to stderr. A remote manager's engine is reached through a
+/// private socket that is forwarded to it, so this host needs no engine.
 pub async fn build(ui: &mut Ui, client: &Client, image: &str, build: &Build) -> Result<()> {
-    let engine = client.info().await?.engine;
-    ui.status(&format!("Building image {image}"));
+    if client.is_local() {
+        let engine = client.info().await?.engine;
+        ui.status(&format!("Building image {image}"));
+        return run_docker(&engine, image, build).await;
+    }
+    let manager = client.node("self").await?;
+    ui.status(&format!("Building image {image} on {}", manager.hostname()));
+    let no_socket = |e| Error::precondition(format!("cannot create a socket for the build: {e}"));
+    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+    let dir = tempfile::Builder::new().permissions(private).tempdir();
+    let dir = dir.map_err(no_socket)?;
+    let socket = dir.path().join("engine.sock");
+    let listener = UnixListener::bind(&socket).map_err(no_socket)?;
+    let engine = format!("unix://{}", socket.display());
+    tokio::select! {
+        built = run_docker(&engine, image, build) => built,
+        error = forward(client, manager.id(), listener) => {
+            let error = match error.code() {
+                Code::Permission => error.hint(
+                    "building on a manager needs an administrator's context; with another one, push \
+                     the image to a registry and deploy it by its name",
+                ),
+                _ => error,
+            };
+            let message = format!("image {image} was not built: {}", error.message);
+            Err(Error { message, ..error })
+        }
+    }
+}
+
+/// Forwards the listener's connections to the engine of a node, until one cannot be opened. Docker's
+/// CLI reports those that break later.
+async fn forward(client: &Client, node_id: &str, listener: UnixListener) -> Error {
+    let mut open = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
+                Ok((stream, _)) => open.push(async move {
+                    let line = client.reach_volumes(node_id, What::Engine(ReachEngine {})).await?;
+                    let _ = join(stream, line).await;
+                    Ok::<(), Error>(())
+                }),
+                Err(error) => return Error::internal(format!("cannot accept a connection: {error}")),
+            },
+            Some(ended) = open.next() => {
+                if let Err(error) = ended {
+                    return error;
+                }
+            }
+        }
+    }
+}
+
+async fn run_docker(engine: &str, image: &str, build: &Build) -> Result<()> {
     let failed = |why: String| {
         Error::precondition(format!("image {image} was not built: {why}"))
             .on(format!("image {image}"))
     };
     let mut command = Command::new("docker");
     command
-        .args(["--host", &engine])
+        .args(["--host", engine])
+        // Settings for another engine do not apply to this one.
+        .env_remove("DOCKER_TLS_VERIFY")
+        .env_remove("DOCKER_TLS")
         .args(build.words(image))
         .stdin(match build.inline.is_empty() {
             true => Stdio::null(),

@@ -223,9 +223,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let response = client.write(verb).await?;
     ui.line(&response.id)?;
-    for warning in &response.warnings {
-        ui.warning(warning);
-    }
+    ui.service_warnings(super::name_in(&response), &response.warnings);
     converge(ui, &client, &response.id, &waiting).await
 }
 

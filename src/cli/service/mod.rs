@@ -22,6 +22,8 @@ mod scale;
 mod steer;
 mod update;
 
+use skep_proto::v1::{WriteResponse, object};
+
 use super::{CommandResult, Session, boxed};
 use crate::ui::Ui;
 
@@ -84,5 +86,13 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
         Command::Resume(args) => boxed(move || steer::resume(args, ui, session)).await,
         Command::Promote(args) => boxed(move || steer::promote(args, ui, session)).await,
         Command::Abort(args) => boxed(move || steer::abort(args, ui, session)).await,
+    }
+}
+
+/// Returns the name of the service that was written; empty if it was another object.
+pub(crate) fn name_in(response: &WriteResponse) -> &str {
+    match response.object.as_ref().and_then(|o| o.object.as_ref()) {
+        Some(object::Object::Service(service)) => service.name(),
+        _ => "",
     }
 }

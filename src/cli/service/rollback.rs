@@ -37,8 +37,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let response = client.write(verb).await?;
     ui.line(&args.service)?;
-    for warning in &response.warnings {
-        ui.warning(warning);
-    }
+    ui.service_warnings(service.name(), &response.warnings);
     converge(ui, &client, service.id(), &args.waiting.for_rollback()).await
 }

@@ -68,9 +68,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         });
         if let Some(response) = each.went(ui, client.write(verb).await) {
             ui.line(&format!("{service} scaled to {replicas}"))?;
-            for warning in &response.warnings {
-                ui.warning(warning);
-            }
+            ui.service_warnings(super::name_in(&response), &response.warnings);
             scaled.push(response.id);
         }
     }

@@ -191,9 +191,7 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
     }
     let response = client.write(verb).await?;
     ui.line(&args.service)?;
-    for warning in &response.warnings {
-        ui.warning(warning);
-    }
+    ui.service_warnings(service.name(), &response.warnings);
     let waiting = match args.rollback {
         true => args.waiting.for_rollback(),
         false => args.waiting,

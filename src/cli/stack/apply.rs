@@ -7,8 +7,9 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    CreateFile, CreateNetwork, CreateService, Kind, Network, NetworkSpec, RemoveFile,
-    RemoveNetwork, RemoveService, Service, ServiceSpec, TaskSpec, UpdateFile, UpdateService,
+    CreateFile, CreateNetwork, CreateService, Kind, Network, NetworkAttachment, NetworkSpec,
+    RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, TaskSpec, UpdateFile,
+    UpdateService,
 };
 
 use super::present::{FILES, Present, word};
@@ -19,6 +20,9 @@ use crate::cli::service::plan::{self, DryRun};
 use crate::client::Client;
 use crate::stack::{DesiredService, FileOf, Stack};
 use crate::ui::Ui;
+
+/// A network of every engine, which stands in for those that a dry run cannot create.
+const STAND_IN: &str = "bridge";
 
 /// Returns the spec to deploy: the file's, with the settings kept from the existing service.
 pub fn wanted(wanted: &DesiredService, now: Option<&Service>) -> ServiceSpec {
@@ -82,6 +86,15 @@ pub fn verb(spec: ServiceSpec, now: Option<&Service>) -> Verb {
             ..UpdateService::default()
         }),
     }
+}
+
+/// Drops the warnings about dependencies that are missing only until the deploy has created them.
+pub fn drop_own_dependencies(stack: &Stack, warnings: &mut Vec<String>) {
+    warnings.retain(|warning| {
+        let rest = warning.strip_prefix("service ");
+        let missing = rest.and_then(|rest| rest.split_once(" does not exist yet"));
+        missing.is_none_or(|(name, _)| stack.services.iter().all(|s| s.spec.name != name))
+    });
 }
 
 /// Creates or updates a secret or config. With `keep_services`, services keep the old content until
@@ -265,15 +278,32 @@ pub async fn show(
         let mut spec = wanted(service, now);
         // Omits references to missing objects, because a dry run with them would be refused.
         let is_new = |kind, name: &str| new.contains(&(kind, name));
+        let mut has_stand_in = false;
         if let Some(task) = &mut spec.task {
             let networks = &mut task.networks;
+            let before = networks.len();
             networks.retain(|n| !is_new(Kind::Network, &n.network));
+            // A service that scales to zero would be refused without a network to be woken on.
+            let sleeps = spec.scaling.as_ref().is_some_and(|s| s.min == 0);
+            let has_ports = spec.endpoint.as_ref().is_some_and(|e| !e.ports.is_empty());
+            has_stand_in = sleeps && !has_ports && before > 0 && networks.is_empty();
+            if has_stand_in {
+                networks.push(NetworkAttachment {
+                    network: STAND_IN.to_owned(),
+                    ..NetworkAttachment::default()
+                });
+            }
         }
         for container in spec.task.iter_mut().flat_map(TaskSpec::containers_mut) {
             container.secrets.retain(|f| !is_new(Kind::Secret, &f.name));
             container.configs.retain(|f| !is_new(Kind::Config, &f.name));
         }
         let mut plan = plan::ask(client, verb(spec, now)).await?;
+        drop_own_dependencies(stack, &mut plan.warnings);
+        if has_stand_in {
+            let fields = &mut plan.fields;
+            fields.retain(|f| !(f.path.starts_with("task.networks") && f.after == STAND_IN));
+        }
         if now.is_some() && plan.fields.is_empty() {
             // A deploy skips an unchanged service, so that not even a job runs again.
             plan.tasks.clear();

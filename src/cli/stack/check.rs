@@ -14,29 +14,6 @@ use crate::ui::Ui;
 /// Maximum secret and config data sent for validation, bytes.
 const DATA_BYTES_MAX: usize = 4 << 20;
 
-/// Prefixes of service fields in managers' errors, and the compose keys that they come from.
-/// The first match applies.
-const KEYS: &[(&str, &str)] = &[
-    ("endpoint.mode", "deploy.endpoint_mode"),
-    ("endpoint", "ports"),
-    ("task.networks", "networks"),
-    ("task.log_driver", "logging"),
-    ("task.placement", "deploy.placement"),
-    ("task.resources", "deploy.resources"),
-    ("task.restart", "deploy.restart_policy"),
-    ("task.container.env", "environment"),
-    ("task.container.health", "healthcheck"),
-    ("task.container.mounts", "volumes"),
-    ("task.container.args", "command"),
-    ("task.container.command", "entrypoint"),
-    ("task.container.", ""),
-    ("update", "deploy.update_config"),
-    ("rollback", "deploy.rollback_config"),
-    ("replicated", "deploy.replicas"),
-    ("mode", "deploy.mode"),
-    ("labels", "deploy.labels"),
-];
-
 /// Has the managers validate all writes of the deploy, in order. If any would be refused, reports
 /// the service and the compose key, and nothing is created.
 pub async fn check(
@@ -88,40 +65,18 @@ fn writes(stack: &Stack, present: &Present) -> Vec<(String, Verb)> {
     writes
 }
 
-/// Translates refusals to the terms of the compose file.
+/// Returns the refusals to report, each with its object.
 fn told(about: &[String], refused: Vec<(usize, Error)>) -> Vec<Error> {
     // Ignores version conflicts, because the actual write detects them.
     let refused = refused.into_iter();
     let refused = refused.filter(|(_, error)| error.code() != Code::OutOfSequence);
     let errors: Vec<Error> = refused
-        .map(|(write, error)| {
-            let about = about.get(write).cloned().unwrap_or_default();
-            let key = match about.starts_with("service ") {
-                true => key(&error.field),
-                false => error.field.clone(),
-            };
-            error.at(key).on(about)
-        })
+        .map(|(write, error)| error.on(about.get(write).cloned().unwrap_or_default()))
         .collect();
     // Omits errors of services if an object is refused, because they may only follow from that.
     let first = errors.iter().filter(|e| !e.object.starts_with("service "));
     let first: Vec<Error> = first.cloned().collect();
     if first.is_empty() { errors } else { first }
-}
-
-/// Returns the compose key for a field of the service's spec.
-fn key(field: &str) -> String {
-    let found = KEYS.iter().find(|(prefix, _)| field.starts_with(prefix));
-    match found {
-        // Most fields of a container have the same name in the file.
-        Some((prefix, "")) => {
-            let rest = field.strip_prefix(prefix).unwrap_or(field);
-            let name = rest.split(['[', '.']).next();
-            name.unwrap_or(rest).to_owned()
-        }
-        Some((_, key)) => (*key).to_owned(),
-        None => field.to_owned(),
-    }
 }
 
 #[cfg(test)]
@@ -130,21 +85,11 @@ mod tests {
 
     #[test]
     fn a_refusal_names_the_service_and_the_key() {
-        for (field, expected) in [
-            ("endpoint.ports[0].published_port", "ports"),
-            ("task.networks[1].network", "networks"),
-            ("task.container.secrets[0]", "secrets"),
-            ("task.container.mounts[2].target", "volumes"),
-            ("task.container.hostname", "hostname"),
-            ("task.placement.constraints[0]", "deploy.placement"),
-            ("name", "name"),
-        ] {
-            assert_eq!(key(field), expected);
-        }
         let about = ["service shop_db".to_owned(), "service shop_web".to_owned()];
         let taken = Error::invalid("endpoint.ports[0].published_port", "port '80' is in use");
         let errors = told(&about, vec![(1, taken)]);
         let (mut ui, seen) = Ui::captured(None, 0);
+        ui.set_terms(crate::terms::Terms::Compose(Default::default()));
         ui.error(&errors[0]);
         assert_eq!(
             seen.err(),

@@ -285,10 +285,9 @@ async fn services(
                 ui.line(&format!("Updating service {name} (id: {})", now.id()))?;
             }
         }
-        let response = client.write(verb).await?;
-        for warning in &response.warnings {
-            ui.warning(warning);
-        }
+        let mut response = client.write(verb).await?;
+        apply::drop_own_dependencies(stack, &mut response.warnings);
+        ui.service_warnings(name, &response.warnings);
         changed.push(response.id);
     }
     Ok(changed)

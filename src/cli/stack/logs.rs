@@ -26,7 +26,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         .await?
         .is_empty()
     {
-        return Err(ps::nothing(&args.stack).into());
+        return Err(ps::nothing(&client, &args.stack).await.into());
     }
     let meant = LogsRequest {
         labels: [(NAMESPACE.to_owned(), args.stack)].into(),

@@ -7,6 +7,7 @@ use skep_proto::v1::FilterTerm;
 use super::present;
 use crate::cli::rows::{Names, Tasks};
 use crate::cli::{CommandResult, Session, completion, parse};
+use crate::client::Client;
 use crate::ui::Ui;
 
 /// List the tasks of a stack
@@ -26,7 +27,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let services = client.services(vec![present::of(&args.stack)]).await?;
     if services.is_empty() {
-        return Err(nothing(&args.stack).into());
+        return Err(nothing(&client, &args.stack).await.into());
     }
     let mut filters = args.filter;
     filters.push(present::of(&args.stack));
@@ -35,10 +36,21 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     args.tasks.print(ui, tasks, &Names::of(services, nodes))
 }
 
-pub(super) fn nothing(stack: &str) -> Error {
+/// Returns the error for a stack without services.
+pub(super) async fn nothing(client: &Client, stack: &str) -> Error {
+    let lists = || "skep stack ls lists what there is".to_owned();
     Error::new(
         skep_proto::Code::NotFound,
         format!("nothing found in stack: {stack}"),
     )
-    .hint("skep stack ls lists what there is")
+    .hint(similar(client, stack).await.unwrap_or_else(lists))
+}
+
+/// Returns a hint with the stacks that an unknown name resembles, or whose service it names.
+pub(super) async fn similar(client: &Client, stack: &str) -> Option<String> {
+    let stacks = super::stacks(&client.services_in_brief(Vec::new()).await.ok()?);
+    let names = || stacks.iter().map(|(name, _)| name.as_str());
+    let owner = names().rfind(|name| stack.starts_with(&format!("{name}_")));
+    let meant = skep_proto::suggest::similar(stack, names()).or(owner.map(str::to_owned))?;
+    Some(format!("did you mean {meant}?"))
 }

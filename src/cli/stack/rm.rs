@@ -44,6 +44,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let present = Present::of(&client, name).await?;
         if present.is_empty() {
             ui.status(&format!("Nothing found in stack: {name}"));
+            if let Some(hint) = super::ps::similar(&client, name).await {
+                ui.hint(&hint);
+            }
             continue;
         }
         for service in present.services.values() {

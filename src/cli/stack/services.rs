@@ -32,6 +32,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let services = client.services_in_brief(filters).await?;
     if services.is_empty() {
         ui.status(&format!("Nothing found in stack: {}", args.stack));
+        if let Some(hint) = super::ps::similar(&client, &args.stack).await {
+            ui.hint(&hint);
+        }
         return Ok(());
     }
     ls::print(ui, &client, services, args.format.as_deref(), args.quiet).await

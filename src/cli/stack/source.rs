@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use skep_proto::{Error, Result};
 
 use crate::stack::{self, Disk, Loaded, Options, Stack};
+use crate::terms::{Terms, Written};
 use crate::ui::Ui;
 
 /// Default compose files; the first that exists is used.
@@ -71,6 +72,28 @@ impl Source {
         for warning in &stack.warnings {
             ui.warning(warning);
         }
+        ui.set_terms(terms(&loaded, &stack));
         Ok(stack)
     }
+}
+
+/// Returns the terms in which the managers' messages about the stack are shown: the keys of its files.
+fn terms(loaded: &Loaded, stack: &Stack) -> Terms {
+    let services = stack.services.iter().map(|service| {
+        let spec = &service.spec;
+        let key = spec.name.strip_prefix(&format!("{}_", stack.name));
+        let node = key.and_then(|key| loaded.tree.get("services")?.get(key));
+        let mut written = Written::default();
+        let mut open = Vec::from_iter(node.map(|node| (String::new(), node)));
+        while let Some((prefix, node)) = open.pop() {
+            for (key, inner) in node.as_map().into_iter().flatten() {
+                written.keys.insert(format!("{prefix}{key}"));
+                open.push((format!("{prefix}{key}."), inner));
+            }
+        }
+        let companions = spec.task.iter().flat_map(|task| &task.companions);
+        written.companions = companions.map(|c| c.name.clone()).collect();
+        (spec.name.clone(), written)
+    });
+    Terms::Compose(services.collect())
 }

@@ -57,7 +57,7 @@ async fn remove(ui: &mut Ui, client: &Client, reference: &str) -> Result<()> {
     };
     // No engine has the volume, but the swarm may still have a record of it.
     let Some(record) = client.volume_record(name).await? else {
-        return Err(unknown);
+        return Err(client.with_similar_volumes(unknown, reference).await);
     };
     let Some(node) = node else {
         return discard(ui, client, name, "").await;

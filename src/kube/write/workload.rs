@@ -256,7 +256,10 @@ async fn write(
         .await
         .map_err(|e| Error::internal(format!("the write broke off: {e}")))?;
     let (changed, told) = done?;
-    warnings.extend(told);
+    warnings.extend(
+        told.iter()
+            .map(|text| crate::terms::Terms::Kube.warning("", text)),
+    );
     Ok(changed)
 }
 

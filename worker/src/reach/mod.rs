@@ -73,7 +73,7 @@ async fn contact<R: Runtime>(
         let what = reach.what.ok_or_else(older)?;
         // Trials are frequent, and their command may have a password in it.
         if !matches!(what, What::TryBackupDestination(_)) {
-            tracing::info!(?what, "the volumes of this host are reached");
+            tracing::info!(?what, "this host is reached");
         }
         let contact = runtime.volumes(what).await;
         return contact.map_err(|error| error.to_string());

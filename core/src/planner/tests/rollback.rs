@@ -131,3 +131,26 @@ fn a_rollback_is_watched_for_its_own_monitor_period() {
     lab.pass(1);
     assert_eq!(status(&lab).0, State::RollbackCompleted);
 }
+
+#[test]
+fn without_a_monitor_period_a_task_is_watched_until_its_health_check_could_fail() {
+    for (fails_after, expected) in [(31, State::Paused), (36, State::Completed)] {
+        let mut lab = Lab::new(1);
+        lab.service("web", 1, |_| {});
+        lab.obey();
+        lab.change("web", true, |spec| {
+            let task = spec.task.get_or_insert_default();
+            task.container.get_or_insert_default().health = Some(skep_proto::v1::HealthCheck {
+                test: vec!["CMD".to_owned(), "true".to_owned()],
+                interval_ns: 10 * SECOND,
+                ..Default::default()
+            });
+        });
+        lab.obey();
+        let new = lab.live("web").remove(0);
+        lab.pass(fails_after * SECOND);
+        lab.report(&new, TaskState::Failed);
+        lab.obey();
+        assert_eq!(status(&lab).0, expected, "after {fails_after} s");
+    }
+}

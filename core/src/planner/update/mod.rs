@@ -63,10 +63,13 @@ fn config(service: &Service) -> UpdateConfig {
     );
     let spec = service.spec.as_ref();
     let config = spec.and_then(|s| if back { s.rollback } else { s.update });
-    config.unwrap_or(UpdateConfig {
-        parallelism: 1,
-        ..UpdateConfig::default()
-    })
+    UpdateConfig {
+        monitor_ns: spec.map(|spec| spec.monitor_ns(config.as_ref())),
+        ..config.unwrap_or(UpdateConfig {
+            parallelism: 1,
+            ..UpdateConfig::default()
+        })
+    }
 }
 
 /// Returns the monitor period, for which a new task is watched after it began to run.

@@ -71,7 +71,7 @@ pub(super) fn left_out(world: &World, service: &Service) -> usize {
 /// Says that so many volumes of a service are not backed up because it has too many; `None` if all are.
 fn too_many(spec: &ServiceSpec, left_out: usize) -> Option<String> {
     let remedy = match spec.is_global() {
-        true => "divide the nodes among several services, with --constraint",
+        true => "divide the nodes among several services, with constraints",
         false => "divide its tasks among several services",
     };
     (left_out > 0).then(|| {

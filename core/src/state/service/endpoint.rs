@@ -62,7 +62,7 @@ pub(super) fn validate(
                 "port published with ingress mode can't be used with dnsrr mode",
             )
             .hint(format!(
-                "publish it on the nodes that run the tasks: --publish mode=host,target={},published={}",
+                "publish it on the nodes that run the tasks: mode=host,target={},published={}",
                 port.target_port, port.published_port
             )));
         }

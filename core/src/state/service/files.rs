@@ -42,7 +42,7 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
             if path == "/" {
                 return Err(Error::invalid(target, "names no file"));
             }
-            if let Some((other, other_word, name)) = targets.get(&path) {
+            if let Some((_, other_word, name)) = targets.get(&path) {
                 let what = if *other_word == word { word } else { "file" };
                 return Err(Error::invalid(
                     target,
@@ -51,7 +51,7 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
                         reference.name
                     ),
                 )
-                .hint(format!("change or remove one of {other} and this one")));
+                .hint("change or remove one of them"));
             }
             targets.insert(path, (target, word, reference.name.clone()));
         }

@@ -19,7 +19,7 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
     if spec.follow_image_ns < INTERVAL_NS_MIN {
         return Err(
             Error::invalid(field, "is under 30 s, which registries may refuse")
-                .hint("--follow-image 10m asks every ten minutes; 0 switches it off"),
+                .hint("10m asks every ten minutes; 0 switches it off"),
         );
     }
     if spec.is_job() && spec.schedule.is_none() {
@@ -42,7 +42,7 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
             format!("has no tag to follow: the image is pinned by digest ({image})"),
         )
         .hint(format!(
-            "name the tag, too: skep service update --image {name}:latest --follow-image 10m"
+            "name the tag, too: set task.container.image to {name}:latest"
         )));
     }
     warnings.push(format!(

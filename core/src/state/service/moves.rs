@@ -41,7 +41,7 @@ fn max_unavailable(spec: &ServiceSpec) -> Result<()> {
         let what =
             "is 0, and then no task may stop before its successor runs; it says which goes first";
         return Err(check::conflict(field, "update.order", what)
-            .hint("use start-first (--update-order start-first), or allow 1"));
+            .hint("set update.order to start-first, or allow 1"));
     }
     Ok(())
 }

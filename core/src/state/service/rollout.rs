@@ -8,14 +8,9 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::{
-    RESTART_DELAY_NS_DEFAULT, UPDATE_MONITOR_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT,
-};
+use super::{RESTART_DELAY_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT};
 use crate::state::{Nanos, check};
 
-/// Docker Engine's defaults for health checks: every 30 s, three retries.
-const HEALTH_INTERVAL_NS_DEFAULT: Nanos = 30_000_000_000;
-const HEALTH_RETRIES_DEFAULT: i64 = 3;
 /// Maximum time between removal from load balancing and the stop signal.
 const DRAIN_PERIOD_NS_MAX: Nanos = 3_600_000_000_000;
 
@@ -109,7 +104,7 @@ pub(super) fn drain_period(field: &str, container: &ContainerSpec) -> Result<()>
 
 /// Collects warnings about settings that are allowed but probably mistakes.
 pub(super) fn warn(spec: &ServiceSpec, container: &ContainerSpec, warnings: &mut Vec<String>) {
-    if let Some(health) = container.health.as_ref().filter(|h| is_check(h)) {
+    if let Some(health) = container.health.as_ref().filter(|_| !spec.is_job()) {
         warn_of_health(spec, health, warnings);
     }
     for (name, config) in [("update", &spec.update), ("rollback", &spec.rollback)] {
@@ -118,35 +113,24 @@ pub(super) fn warn(spec: &ServiceSpec, container: &ContainerSpec, warnings: &mut
         }
     }
     if spec.update.is_some_and(|u| u.auto_promote && u.canary == 0) {
-        warnings.push(
-            "update.auto_promote has nothing to promote: update.canary is 0 (--update-canary)"
-                .to_owned(),
-        );
+        warnings.push("update.auto_promote has nothing to promote: update.canary is 0".to_owned());
     }
 }
 
-fn is_check(health: &HealthCheck) -> bool {
-    health.test.first().is_some_and(|kind| kind != "NONE")
-}
-
-/// Warns if the update's monitoring period is too short for the health check. Monitoring
+/// Warns if a monitor period that was set is too short for the health check. Monitoring
 /// starts once a task is healthy, so the period must cover the time that the check takes to
 /// find it unhealthy again.
 fn warn_of_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<String>) {
-    let or = |value: i64, default: i64| if value > 0 { value } else { default };
-    let interval = or(health.interval_ns, HEALTH_INTERVAL_NS_DEFAULT);
-    let retries = or(health.retries, HEALTH_RETRIES_DEFAULT);
+    let Some((interval, retries)) = health.probes() else {
+        return;
+    };
     let needs = interval.saturating_mul(retries);
     let config = spec.update.unwrap_or_default();
-    let monitor = or(
-        config.monitor_ns.unwrap_or_default(),
-        UPDATE_MONITOR_NS_DEFAULT,
-    );
-    if monitor < needs {
+    if let Some(monitor) = config.monitor_ns.filter(|ns| (1..needs).contains(ns)) {
         warnings.push(format!(
             "update.monitor_ns is {}, but the health check needs {} to find a container unhealthy \
              ({retries} probes, {} apart): an update may complete with tasks that are about to \
-             fail; --update-monitor {}s waits for it",
+             fail; {}s is enough",
             span(monitor),
             span(needs),
             span(interval),
@@ -161,7 +145,7 @@ fn warn_of_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<S
         warnings.push(format!(
             "update.progress_deadline_ns is {}, but a container may take {} until its health \
              check has passed or failed (start period and {retries} probes): slow ones count as \
-             failures; --update-progress-deadline {}s is enough",
+             failures; {}s is enough",
             span(deadline),
             span(start),
             start / 1_000_000_000 + 1,

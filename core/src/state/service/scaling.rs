@@ -80,7 +80,7 @@ fn to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
         "is 0, but no connection could start the first task: the service has neither a port that \
          is published on every host nor a virtual address",
     )
-    .hint("publish a port (--publish 8080:80), use a network, or set 1"))
+    .hint("publish a port (endpoint.ports), use a network, or set 1"))
 }
 
 /// Returns for how long new connections are held while no task is ready; `None`: they are refused.
@@ -99,8 +99,9 @@ fn bounds(scaling: &Scaling) -> Result<()> {
         return Ok(());
     }
     if scaling.max == 0 {
-        return Err(Error::invalid("scaling.max", "is missing")
-            .hint("set the highest number of replicas (--scale-max)"));
+        return Err(
+            Error::invalid("scaling.max", "is missing").hint("set the highest number of replicas")
+        );
     }
     if scaling.max > REPLICAS_MAX {
         return Err(Error::invalid(
@@ -146,7 +147,9 @@ fn measures(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
             "scaling.memory_percent",
             "has no base: the tasks have neither a memory limit nor a reservation",
         )
-        .hint("set one (--limit-memory or --reserve-memory)"));
+        .hint(
+            "set task.resources.limits.memory_bytes or task.resources.reservations.memory_bytes",
+        ));
     }
     if let Some(measure) = &scaling.prometheus {
         let field = |name: &str| format!("scaling.prometheus.{name}");
@@ -206,7 +209,7 @@ fn measures(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
             "scaling",
             "has no measure, so that the number of replicas would never change",
         )
-        .hint("set a target, such as --scale-cpu 70%"));
+        .hint("set a target, such as 70% for scaling.cpu_percent"));
     }
     Ok(())
 }

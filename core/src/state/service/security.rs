@@ -201,7 +201,7 @@ fn sysctls(
         }
         if key == "kernel.hostname" {
             return Err(Error::invalid(at, "is set by the container's hostname")
-                .hint("use hostname (--hostname) instead"));
+                .hint("use task.container.hostname instead"));
         }
         let own = NAMESPACED.iter().any(|begin| key.starts_with(begin))
             || NAMESPACED_EXACTLY.contains(&key.as_str());

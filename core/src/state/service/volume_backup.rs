@@ -46,7 +46,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
                 at,
                 format!("{volume:?} is no volume that the service mounts"),
             )
-            .hint("name it as its mount does: --mount source=NAME,target=/data"));
+            .hint("name it as task.container.mounts.source does"));
         };
         if is_ephemeral(mount) || !is_constant(&mount.source) {
             return Err(Error::invalid(

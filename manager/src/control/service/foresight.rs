@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use skep_core::rights;
 use skep_proto::v1::check_rights_request::Deed;
 use skep_proto::v1::{
     CheckRequest, CheckResponse, CheckRightsRequest, Explanation, PlanRequest, PlanResponse,
@@ -141,7 +142,8 @@ impl ControlService {
         Ok(planned)
     }
 
-    /// Dry-runs several writes on this manager. Returns only the refusals.
+    /// Dry-runs several writes on this manager. Returns and records only the refusals, because a
+    /// deploy ends with them.
     pub(super) async fn check_writes(
         &self,
         call: Call,
@@ -159,6 +161,11 @@ impl ControlService {
         self.fresh(&call).await?;
         let place = place(&self.plans, &call, "plans").await?;
         let world = self.parts.follow.world();
+        let verbs = asked.writes.iter().map(|write| write.verb.as_ref());
+        let deeds: Vec<_> = verbs
+            .map(|verb| Some(rights::Deed::of(&world, verb?)))
+            .collect();
+        let caller = call.clone();
         let check = move || {
             // After the deadline the caller is gone, so the remaining writes are not checked.
             let in_time = |write| match Instant::now() < call.deadline {
@@ -176,7 +183,14 @@ impl ControlService {
             )?;
             Ok(CheckResponse { refused })
         };
-        run(place, "check", check).await
+        let checked = run(place, "check", check).await?;
+        for refused in &checked.refused {
+            let deed = deeds.get(refused.write as usize).cloned().flatten();
+            if let Some((deed, error)) = deed.zip(refused.error.as_ref()) {
+                self.record_write(&caller, deed, Err(error));
+            }
+        }
+        Ok(checked)
     }
 
     /// Returns why the caller's rights do not allow something; `None` if they do.
@@ -204,7 +218,7 @@ impl ControlService {
             Err(error) => return Err(error),
         };
         if let (Some(Deed::Reach(reach)), true) = (&asked.deed, asked.begins) {
-            self.record_reach(call, reach, &reach.reference, &refused.message);
+            self.record_forbidden(call, reach, &refused);
         }
         Ok(Some(refused))
     }

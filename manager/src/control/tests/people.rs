@@ -10,6 +10,8 @@ use tonic::body::Body;
 use tonic::codegen::{Service as _, http};
 use tonic::service::Routes;
 
+use skep_proto::v1::reach::What;
+
 use super::*;
 use crate::identity::issue_context;
 use crate::images::ImagesService;
@@ -341,6 +343,44 @@ async fn the_audit_log_tells_writes_reads_of_secrets_and_refusals_without_conten
 }
 
 #[tokio::test]
+async fn the_audit_log_has_what_the_swarm_refuses_to_a_caller_with_the_right() {
+    let lab = lab().await;
+    let ann = lab.context("ann", ContextRole::Operator, "");
+    let mut ann = lab.connected(ann).await;
+    ann.write(create("web")).await.unwrap();
+    assert_eq!(code(ann.write(create("web")).await), Code::Exists);
+    let writes = vec![create("db"), create("no name")];
+    let check = skep_proto::v1::CheckRequest { writes };
+    assert_eq!(ann.check(check).await.unwrap().get_ref().refused.len(), 1);
+    let remove = skep_proto::v1::RemoveVolume {
+        name: "data".to_owned(),
+        ..Default::default()
+    };
+    for (what, refusal) in [
+        (What::RemoveVolume(remove), Code::NotFound),
+        (What::Engine(Default::default()), Code::Permission),
+    ] {
+        let open = skep_proto::v1::reach_request::Item::Open(Reach {
+            node: "gone".to_owned(),
+            what: Some(what),
+            ..Reach::default()
+        });
+        let requests = tokio_stream::iter([skep_proto::v1::ReachRequest { item: Some(open) }]);
+        assert_eq!(code(ann.reach(requests).await), refusal);
+    }
+    assert_eq!(
+        lab.audited("ann").await,
+        [
+            "service create web",
+            "!service create web",
+            "!service create no name",
+            "!volume rm data",
+            "!engine access gone",
+        ]
+    );
+}
+
+#[tokio::test]
 async fn rights_are_told_without_a_try() {
     let lab = lab().await;
     let ann = lab.context("ann", ContextRole::Deployer, "shop");
@@ -364,7 +404,7 @@ async fn rights_are_told_without_a_try() {
     let exec = || {
         check_rights_request::Deed::Reach(Reach {
             reference: "web".to_owned(),
-            what: Some(skep_proto::v1::reach::What::Exec(ExecCommand::default())),
+            what: Some(What::Exec(ExecCommand::default())),
             ..Reach::default()
         })
     };

@@ -182,7 +182,7 @@ async fn of_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Vol
     }
 }
 
-/// Opens a client's stream to the volumes of a node.
+/// Opens a client's stream to the volumes or the engine of a node.
 pub(super) async fn reach(
     parts: &Arc<Parts>,
     world: &World,
@@ -227,7 +227,7 @@ pub(super) async fn reach(
         _ => {}
     }
     let (who, what) = (who(caller), what(&reach));
-    tracing::info!(who, node = name, what, "the volumes of a node are reached");
+    tracing::info!(who, node = name, what, "a node is reached");
     reach.node = node.id().to_owned();
     let mut responses = parts.reach.reach(reach, requests, false).await?;
     if let Some(volume) = removed.filter(|_| world.knows_volumes()) {

@@ -22,7 +22,7 @@ pub struct Update {
     /// Failure rate to tolerate
     #[arg(long, value_name = "RATIO", value_parser = parse::ratio)]
     update_max_failure_ratio: Option<f64>,
-    /// Time to monitor each task for failure after it has started [default: 5s]
+    /// Time to monitor each new task for failure [default: 5s + health interval * retries]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     update_monitor: Option<i64>,
     /// Order of replacement: stop-first or start-first [default: stop-first]
@@ -73,7 +73,7 @@ pub struct Rollback {
     /// Failure rate to tolerate
     #[arg(long, value_name = "RATIO", value_parser = parse::ratio)]
     rollback_max_failure_ratio: Option<f64>,
-    /// Time to monitor each task for failure after it has started [default: 5s]
+    /// Time to monitor each new task for failure [default: 5s + health interval * retries]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     rollback_monitor: Option<i64>,
     /// Order of replacement: stop-first or start-first [default: stop-first]

@@ -7,7 +7,7 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::ReachPort;
 use skep_proto::v1::reach::What;
 use skep_proto::{Error, Result};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -122,9 +122,12 @@ impl Forward {
 }
 
 /// Forwards bytes in both directions until the container's side has ended.
-async fn join(stream: TcpStream, line: ContainerStream) -> Result<()> {
+pub(in crate::cli) async fn join(
+    stream: impl AsyncRead + AsyncWrite,
+    line: ContainerStream,
+) -> Result<()> {
     let ContainerStream { to, mut from, .. } = line;
-    let (mut read, mut write) = stream.into_split();
+    let (mut read, mut write) = tokio::io::split(stream);
     let up = async move {
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(length @ 1..) = read.read(&mut piece).await {

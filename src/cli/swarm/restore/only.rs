@@ -123,9 +123,7 @@ pub async fn run(
     for verb in verbs {
         let is_service = matches!(verb, Verb::CreateService(_) | Verb::UpdateService(_));
         let response = client.write(verb).await?;
-        for warning in &response.warnings {
-            ui.warning(warning);
-        }
+        ui.service_warnings(crate::cli::service::name_in(&response), &response.warnings);
         if is_service {
             converge(ui, client, &response.id, waiting).await?;
         }

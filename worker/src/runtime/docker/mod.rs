@@ -539,8 +539,10 @@ impl Runtime for DockerRuntime {
     }
 
     async fn volumes(&self, what: What) -> Result<Contact> {
-        if let What::RemoveVolume(asked) = &what {
-            self.clear_history(&asked.name).await?;
+        match &what {
+            What::Engine(_) => return reach::engine(&self.client).await,
+            What::RemoveVolume(asked) => self.clear_history(&asked.name).await?,
+            _ => {}
         }
         crate::volumes::reach(&self.client, self.peers.as_deref(), what).await
     }

@@ -114,11 +114,14 @@ impl Client {
             .map_err(|error| RuntimeError::Refused(format!("{target} cannot be asked: {error}")))
     }
 
+    /// Opens a new connection to the engine.
+    pub(super) async fn connect(&self) -> Result<UnixStream> {
+        let path = self.socket().trim_start_matches("unix://");
+        UnixStream::connect(path).await.map_err(|e| self.broke(&e))
+    }
+
     async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>> {
-        let path = self.socket().trim_start_matches("unix://").to_owned();
-        let stream = UnixStream::connect(path)
-            .await
-            .map_err(|e| self.broke(&e))?;
+        let stream = self.connect().await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|e| self.broke(&e))?;

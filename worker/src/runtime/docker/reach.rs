@@ -95,7 +95,8 @@ pub async fn reach(client: &Arc<Client>, container: &str, what: What) -> Result<
             };
             Ok(Contact::of_output(stream::iter([Ok(piece)])))
         }
-        What::ListVolumes(_)
+        What::Engine(_)
+        | What::ListVolumes(_)
         | What::RemoveVolume(_)
         | What::ReadVolume(_)
         | What::WriteVolume(_)
@@ -103,9 +104,18 @@ pub async fn reach(client: &Arc<Client>, container: &str, what: What) -> Result<
         | What::ReadBackup(_)
         | What::TryBackupDestination(_)
         | What::FetchVolume(_) => Err(RuntimeError::Refused(
-            "volumes are asked for of a node, not of a task".to_owned(),
+            "this is asked of a node, not of a task".to_owned(),
         )),
     }
+}
+
+/// Connects to the engine's socket.
+pub async fn engine(client: &Client) -> Result<Contact> {
+    let (from, to) = client.connect().await?.into_split();
+    Ok(Contact {
+        input: Box::new(to),
+        ..Contact::of_output(plain::raw(from))
+    })
 }
 
 fn archive(container: &str, path: &str) -> String {

@@ -98,16 +98,17 @@ fn a_monitor_shorter_than_the_health_check_needs_is_warned_of() {
     };
     let warnings = warned(&with(29 * SECOND));
     assert!(warnings[0].contains("needs 30 s"), "{warnings:?}");
-    assert!(warnings[0].contains("--update-monitor 31s"), "{warnings:?}");
+    assert!(warnings[0].contains("31s is enough"), "{warnings:?}");
     assert_eq!(warned(&with(30 * SECOND)), Vec::<String>::new());
     assert_eq!(
         warned(&health(&["NONE"], 10 * SECOND, 3)),
         Vec::<String>::new()
     );
+    assert_eq!(warned(&with(0)), Vec::<String>::new(), "0 is unset");
     assert_eq!(
-        warned(&health(&["CMD", "true"], 0, 0)).len(),
-        1,
-        "defaults count"
+        warned(&health(&["CMD", "true"], 0, 0)),
+        Vec::<String>::new(),
+        "an unset period follows the check"
     );
 }
 

@@ -1,0 +1,96 @@
+//! Suggestions for the name of an object that does not exist.
+
+use std::collections::BTreeSet;
+
+use crate::Error;
+
+/// Maximum names in one suggestion.
+const SUGGESTED_MAX: usize = 5;
+/// Minimum length of a name in which a typo is assumed; shorter ones all resemble each other.
+const TYPO_LEN_MIN: usize = 3;
+
+/// Returns the names that somebody who typed `typed` may have meant, as `shop_web or blog_web`: those
+/// that have it before or after a stack's `_`, or else differ from it by one typo.
+pub fn similar<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let typed = typed.as_bytes();
+    let (mut scoped, mut mistyped) = (BTreeSet::new(), BTreeSet::new());
+    for name in names {
+        if is_part(typed, name.as_bytes()) {
+            scoped.insert(name);
+        } else if is_typo(typed, name.as_bytes()) {
+            mistyped.insert(name);
+        }
+    }
+    let found = if scoped.is_empty() { mistyped } else { scoped };
+    let found: Vec<&str> = found.into_iter().take(SUGGESTED_MAX).collect();
+    Some(match found.split_last()? {
+        (only, []) => (*only).to_owned(),
+        (last, before) => format!("{} or {last}", before.join(", ")),
+    })
+}
+
+impl Error {
+    /// Replaces the hint by the `names` that resemble `typed`, if there are any.
+    #[must_use]
+    pub fn suggest<'a>(self, typed: &str, names: impl IntoIterator<Item = &'a str>) -> Self {
+        match similar(typed, names) {
+            Some(meant) => self.hint(format!("did you mean {meant}?")),
+            None => self,
+        }
+    }
+}
+
+/// Whether `name` is `STACK_part` or `part_NAME`.
+fn is_part(part: &[u8], name: &[u8]) -> bool {
+    let is = |side: Option<&[u8]>| side.is_some_and(|side| side.eq_ignore_ascii_case(part));
+    let mut separators = name.iter().enumerate().filter(|(_, byte)| **byte == b'_');
+    separators.any(|(at, _)| is(name.get(..at)) || is(name.get(at + 1..)))
+}
+
+/// Whether one character is missing, added or wrong, or two neighbours are swapped.
+fn is_typo(mut typed: &[u8], mut name: &[u8]) -> bool {
+    if typed.len().max(name.len()) < TYPO_LEN_MIN || typed == name {
+        return false;
+    }
+    while let ([a, typed_rest @ ..], [b, name_rest @ ..]) = (typed, name)
+        && a.eq_ignore_ascii_case(b)
+    {
+        (typed, name) = (typed_rest, name_rest);
+    }
+    while let ([typed_rest @ .., a], [name_rest @ .., b]) = (typed, name)
+        && a.eq_ignore_ascii_case(b)
+    {
+        (typed, name) = (typed_rest, name_rest);
+    }
+    match (typed, name) {
+        ([] | [_], [] | [_]) => true,
+        ([a, b], [c, d]) => a == d && b == c,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_in_stacks_come_before_typos() {
+        let names = [
+            "shop_web", "blog_web", "shop_db", "cobweb", "webs", "cache", "db",
+        ];
+        for (typed, meant) in [
+            ("web", Some("blog_web or shop_web")),
+            ("WEB", Some("blog_web or shop_web")),
+            ("shop", Some("shop_db or shop_web")),
+            ("shop-web", Some("shop_web")),
+            ("cahce", Some("cache")),
+            ("cach", Some("cache")),
+            ("caches", Some("cache")),
+            ("dc", None),
+            ("mail", None),
+            ("", None),
+        ] {
+            assert_eq!(similar(typed, names).as_deref(), meant, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The table of terms, parsed from `fields.txt`.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+/// Terms by the path of their field, without indexes.
+pub(super) static TABLE: LazyLock<BTreeMap<String, Row>> =
+    LazyLock::new(|| parse(include_str!("fields.txt")));
+
+/// The terms for one field. Alternatives are separated by commas.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Row {
+    pub flags: String,
+    pub keys: String,
+    /// Relative to the field's message.
+    pub docker: String,
+    pub kube: String,
+}
+
+fn parse(text: &str) -> BTreeMap<String, Row> {
+    let mut table = BTreeMap::new();
+    // The messages that enclose the current line, outermost first.
+    let mut open: Vec<(String, Row)> = Vec::new();
+    for line in text.lines() {
+        let content = line.trim_start();
+        if content.is_empty() || content.starts_with('#') {
+            continue;
+        }
+        open.truncate((line.len() - content.len()) / 2);
+        let mut cells = content.split('|').map(str::trim);
+        let [name, flags, keys, docker, kube] = [(); 5].map(|()| cells.next().unwrap_or_default());
+        let top = Row {
+            keys: flags.to_owned(),
+            kube: flags.to_owned(),
+            ..Row::default()
+        };
+        let (path, parent) = match open.last() {
+            Some((path, parent)) => (format!("{path}.{name}"), parent),
+            None => (name.to_owned(), &top),
+        };
+        let or = |cell: &str, other: &str| if cell.is_empty() { other } else { cell }.to_owned();
+        let row = Row {
+            flags: or(flags, &parent.flags),
+            keys: match keys.starts_with('.') {
+                true => format!("{}{keys}", parent.keys),
+                false => or(keys, &parent.keys),
+            },
+            docker: or(docker, &pascal_case(name.trim_end_matches("_ns"))),
+            kube: or(kube, &parent.kube),
+        };
+        table.insert(path.clone(), row.clone());
+        open.push((path, row));
+    }
+    table
+}
+
+fn pascal_case(name: &str) -> String {
+    let words = name.split('_').filter_map(|word| word.split_at_checked(1));
+    words
+        .map(|(first, rest)| first.to_uppercase() + rest)
+        .collect()
+}
