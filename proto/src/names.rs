@@ -10,6 +10,16 @@ use crate::v1::{
 /// Docker's label for the stack's name, on services, secrets and configs.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
+/// Label of a service's spec as written, with the details of a Docker client's JSON that a spec has
+/// no field for. The canonical form lacks it, and no client sees it.
+pub const FORM_LABEL: &str = "io.skep.docker.form";
+
+/// Label of an engine's network with the name of the swarm's network that it belongs to.
+pub const NETWORK_NAME_LABEL: &str = "io.skep.network.name";
+
+/// Label of such a network with its kind: `ingress`, `internal`, or empty.
+pub const NETWORK_KIND_LABEL: &str = "io.skep.network.kind";
+
 /// Label of configs that hold an object of Kubernetes' API, with the object's kind as its value. They
 /// are listed only if a filter names the label, because they are no files of an operator's.
 pub const KUBE_LABEL: &str = "io.skep.kubernetes.kind";

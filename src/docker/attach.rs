@@ -2,13 +2,15 @@
 //! with its own id. A network that is not attachable has no address to give there, and the error is
 //! the one that Swarm returns.
 
+use hyper::Method;
 use hyper::body::Bytes;
-use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
+use skep_proto::objects::Identified;
 
 use super::body::{self, Incoming};
 use super::error::ApiError;
-use super::networks::{LABEL, encoded};
+use super::local_network::LocalNetwork;
+use super::networks::encoded;
 use super::response::ApiResult;
 use super::router::Call;
 use super::system::forwarded;
@@ -26,9 +28,13 @@ pub(super) async fn create(call: &Call<'_>, sent: Incoming) -> ApiResult {
     if let Ok(mut wanted) = serde_json::from_slice::<Value>(&bytes) {
         let mut is_changed = false;
         for name in networks(&wanted)? {
-            if let Some(local) = LocalNetwork::find(call, &name).await? {
+            if let Some(local) = LocalNetwork::find(call.router.engine(), &name).await? {
                 local.check_attachable(&name)?;
                 is_changed |= local.name != name && rename(&mut wanted, &name, &local.name);
+                let endpoints = wanted.pointer_mut("/NetworkingConfig/EndpointsConfig");
+                if let Some(endpoint) = endpoints.and_then(|all| all.get_mut(&local.name)) {
+                    is_changed |= use_engine_id(endpoint, &local);
+                }
             }
         }
         if is_changed {
@@ -40,11 +46,17 @@ pub(super) async fn create(call: &Call<'_>, sent: Incoming) -> ApiResult {
 
 /// Answers `POST /networks/{network}/connect`.
 pub(super) async fn connect(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let bytes = body::whole(sent).await?;
-    let Some(local) = LocalNetwork::find(call, call.argument()).await? else {
+    let mut bytes = body::whole(sent).await?;
+    let Some(local) = LocalNetwork::find(call.router.engine(), call.argument()).await? else {
         return act(call, &call.target, bytes).await;
     };
     local.check_attachable(call.argument())?;
+    if let Ok(mut wanted) = serde_json::from_slice::<Value>(&bytes)
+        && let Some(endpoint) = wanted.get_mut("EndpointConfig")
+        && use_engine_id(endpoint, &local)
+    {
+        bytes = wanted.to_string().into_bytes();
+    }
     let target = format!("/networks/{}/connect", encoded(&local.id));
     act(call, &target, bytes).await
 }
@@ -52,7 +64,7 @@ pub(super) async fn connect(call: &Call<'_>, sent: Incoming) -> ApiResult {
 /// Answers `POST /networks/{network}/disconnect`.
 pub(super) async fn disconnect(call: &Call<'_>, sent: Incoming) -> ApiResult {
     let bytes = body::whole(sent).await?;
-    let Some(local) = LocalNetwork::find(call, call.argument()).await? else {
+    let Some(local) = LocalNetwork::find(call.router.engine(), call.argument()).await? else {
         return act(call, &call.target, bytes).await;
     };
     let target = format!("/networks/{}/disconnect", encoded(&local.id));
@@ -100,61 +112,18 @@ fn rename(wanted: &mut Value, from: &str, to: &str) -> bool {
     true
 }
 
-/// The engine's local network behind a network of the swarm.
-#[derive(Debug, PartialEq, Eq)]
-struct LocalNetwork {
-    id: String,
-    name: String,
-    is_attachable: bool,
-}
-
-impl LocalNetwork {
-    /// Looks up the local network for `reference`; `None` if it is the engine's own or unknown.
-    async fn find(call: &Call<'_>, reference: &str) -> Result<Option<Self>, ApiError> {
-        let engine = call.router.engine();
-        let target = format!("/networks/{}", encoded(reference));
-        let response = engine.ask(Method::GET, &target).await?;
-        if response.status() == StatusCode::OK {
-            return Ok(Self::read(
-                &serde_json::from_slice(response.body()).unwrap_or_default(),
-            ));
-        }
-        let filters = json!({ "label": [format!("{LABEL}={reference}")] }).to_string();
-        let target = format!("/networks?filters={}", encoded(&filters));
-        let response = engine.ask(Method::GET, &target).await?;
-        let found: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        Ok(found.get(0).and_then(Self::read))
-    }
-
-    fn read(network: &Value) -> Option<Self> {
-        let text = |path| network.pointer(path).and_then(Value::as_str);
-        network.get("Labels")?.get(LABEL)?;
-        Some(Self {
-            id: text("/Id")?.to_owned(),
-            name: text("/Name")?.to_owned(),
-            // In a range of one address, the gateway has it, so that none is left for a container.
-            is_attachable: !text("/IPAM/Config/0/IPRange")
-                .is_some_and(|range| range.ends_with("/32")),
-        })
-    }
-
-    fn check_attachable(&self, reference: &str) -> Result<(), ApiError> {
-        if self.is_attachable {
-            return Ok(());
-        }
-        Err(ApiError::new(
-            StatusCode::FORBIDDEN,
-            format!(
-                "Could not attach to network {reference}: rpc error: code = PermissionDenied \
-                 desc = network {} not manually attachable",
-                self.name
-            ),
-        ))
-    }
+/// Replaces the swarm's id of a network by the engine's in the settings of an endpoint, which
+/// clients copy from a container that they recreate. Returns whether there was one.
+fn use_engine_id(endpoint: &mut Value, local: &LocalNetwork) -> bool {
+    let id = endpoint.get_mut("NetworkID");
+    let id = id.filter(|id| id.as_str() == Some(local.swarm.id()));
+    id.map(|id| *id = json!(local.id)).is_some()
 }
 
 #[cfg(test)]
 mod tests {
+    use hyper::StatusCode;
+
     use super::*;
 
     #[test]
@@ -184,29 +153,5 @@ mod tests {
         assert_eq!(on(NETWORKS_MAX).unwrap().len(), NETWORKS_MAX);
         let refused = on(NETWORKS_MAX + 1).unwrap_err();
         assert_eq!(refused.status, StatusCode::BAD_REQUEST);
-    }
-
-    #[test]
-    fn the_engines_network_tells_whether_containers_may_join() {
-        let half = |label: &str, range: &str| {
-            LocalNetwork::read(&json!({
-                "Id": "e1", "Name": "back", "Labels": {label: "n1"},
-                "IPAM": {"Config": [{"Subnet": "10.9.0.0/24", "IPRange": range}]},
-            }))
-        };
-        assert_eq!(half("other", "10.9.0.1/32"), None);
-        assert_eq!(
-            half(LABEL, "10.9.0.128/29")
-                .unwrap()
-                .check_attachable("back"),
-            Ok(())
-        );
-        let refused = half(LABEL, "10.9.0.1/32").unwrap().check_attachable("n1");
-        assert!(
-            refused
-                .unwrap_err()
-                .message
-                .ends_with("network back not manually attachable")
-        );
     }
 }

@@ -21,7 +21,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a request that creates or changes something; long, because the engine may be busy.
 const ACT_TIMEOUT: Duration = Duration::from_mins(2);
 /// Maximum size of a response to Skep's own requests, bytes.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Size of the relay buffer for each direction of a connection, bytes.
 const BUFFER_BYTES: usize = 64 << 10;
 /// How long a client may go on sending after the engine has closed its side.

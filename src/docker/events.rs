@@ -1,5 +1,5 @@
 //! `GET /events`: merges the engine's event stream with the swarm's events. The engine's lines are
-//! passed on as they are.
+//! passed on as they are, except those about its side of the swarm's networks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tonic::Streaming;
 
 use super::error::ApiError;
 use super::event_history::{EventHistory, SentEvents};
+use super::local_network::NetworkEvents;
 use super::response::{self, ApiResponse, ApiResult};
 use super::router::Call;
 use super::system::forwarded;
@@ -45,7 +46,7 @@ pub(super) async fn merged(call: &Call<'_>) -> ApiResult {
     let first = watch(&client, &filters).await;
     let history = EventHistory::read(call, &filters).await?;
     if history.is_all {
-        return Ok(lines(stream::iter(history.lines)));
+        return Ok(lines(call, stream::iter(history.lines)));
     }
     let engine = match call.router.engine().open(&history.rest).await {
         Ok(response) if response.status() == StatusCode::OK => {
@@ -77,11 +78,19 @@ pub(super) async fn merged(call: &Call<'_>) -> ApiResult {
         };
         Some((line?, (engine, swarm)))
     });
-    Ok(lines(stream::iter(history.lines).chain(merged)))
+    Ok(lines(call, stream::iter(history.lines).chain(merged)))
 }
 
 /// Returns a stream of events, one JSON object a line.
-fn lines(events: impl Stream<Item = Bytes> + Send + 'static) -> ApiResponse {
+fn lines(call: &Call<'_>, events: impl Stream<Item = Bytes> + Send + 'static) -> ApiResponse {
+    let state = (
+        events.boxed(),
+        NetworkEvents::new(call.router.engine().clone()),
+    );
+    let events = stream::unfold(state, |(mut events, mut networks)| async move {
+        let lines = networks.translate(events.next().await?).await;
+        Some((lines, (events, networks)))
+    });
     let mut response = Response::new(response::stream(events));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

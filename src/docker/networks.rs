@@ -16,29 +16,28 @@ use skep_proto::{Code, Error};
 use super::body::{self, Incoming};
 use super::engine::Engine;
 use super::error::ApiError;
+use super::local_network::{LABEL, LocalNetwork};
+use super::query::filters_json;
 use super::response::{ApiResult, empty, json};
 use super::router::Call;
 use super::system::forwarded;
+use crate::client::term;
 use crate::json::network;
 use crate::parse;
 use crate::stack::OF_THE_ENGINE;
 
-/// Label of an engine's local network, with the id of the swarm network that it belongs to.
-pub(super) const LABEL: &str = "io.skep.network";
 /// Length of an engine's network id, hex digits; ids of the swarm are shorter.
 const ENGINE_ID_LEN: usize = 64;
 
-/// Returns the swarm's networks that match the filters; `None` on a host that is not a manager.
-async fn of_the_swarm(
-    call: &Call<'_>,
-    filters: Vec<FilterTerm>,
-) -> Result<Option<Vec<Network>>, ApiError> {
+/// Returns the swarm's networks that match the filters. A worker knows only those on its host.
+async fn of_the_swarm(call: &Call<'_>, filters: Vec<FilterTerm>) -> Result<Vec<Network>, ApiError> {
     let info = call.router.info().await?;
-    if !(info.manager && info.state() == SwarmState::Active) {
-        return Ok(None);
+    if info.manager && info.state() == SwarmState::Active {
+        return call.ask(|client| client.networks(filters)).await;
     }
-    let networks = call.ask(|client| client.networks(filters)).await?;
-    Ok(Some(networks))
+    let here = LocalNetwork::all(call.router.engine()).await?.into_iter();
+    let here = here.filter(|local| local.matches(&filters));
+    Ok(here.map(|local| local.swarm).collect())
 }
 
 /// Answers `GET /networks`.
@@ -47,10 +46,7 @@ pub(super) async fn list(call: &Call<'_>) -> ApiResult {
     if response.status() != StatusCode::OK {
         return Ok(forwarded(response));
     }
-    let filters = call.query.filters()?;
-    let Some(networks) = of_the_swarm(call, filters).await? else {
-        return Ok(forwarded(response));
-    };
+    let networks = of_the_swarm(call, call.query.filters()?).await?;
     let mut shown: Vec<Value> = parse_list(response.body())?;
     shown.retain(|network| {
         let labels = network.get("Labels");
@@ -67,7 +63,7 @@ fn value(network: &network::Network) -> Result<Value, ApiError> {
     written.map_err(|e| Error::internal(format!("a network cannot be written: {e}")).into())
 }
 
-fn parse_list(body: &[u8]) -> Result<Vec<Value>, ApiError> {
+pub(super) fn parse_list(body: &[u8]) -> Result<Vec<Value>, ApiError> {
     serde_json::from_slice(body).map_err(|e| {
         ApiError::new(
             StatusCode::BAD_GATEWAY,
@@ -144,12 +140,23 @@ pub(super) async fn inspect(call: &Call<'_>) -> ApiResult {
         let own = network::Network::predefined(reference);
         return json(StatusCode::OK, &own);
     }
-    let Some(network) = resolve(call, reference).await? else {
+    let is_manager = call.router.info().await?.manager;
+    let mut found = resolve(call, reference).await?;
+    if found.is_none()
+        && call.query.get("scope") != "local"
+        && let Some(local) = LocalNetwork::find(call.router.engine(), reference).await?
+    {
+        found = match is_manager {
+            true => resolve(call, local.swarm.id()).await?,
+            false => Some(local.swarm),
+        };
+    }
+    let Some(network) = found else {
         let response = call.router.engine().ask(Method::GET, &call.target).await?;
         return Ok(forwarded(response));
     };
     let mut shown = network::Network::from(&network);
-    if call.query.flag("verbose") {
+    if is_manager && call.query.flag("verbose") {
         let services = call.ask(|client| client.services(Vec::new())).await?;
         let tasks = call.ask(|client| client.tasks(Vec::new())).await?;
         let nodes = call.ask(|client| client.nodes(Vec::new())).await?;
@@ -160,6 +167,10 @@ pub(super) async fn inspect(call: &Call<'_>) -> ApiResult {
         && let Value::Object(fields) = &mut shown
     {
         fields.insert("Containers".to_owned(), containers);
+        // As in Docker, whose answer for a network in use comes from the engine.
+        if fields.get("Labels").is_some_and(Value::is_null) {
+            fields.insert("Labels".to_owned(), json!({}));
+        }
     }
     json(StatusCode::OK, &shown)
 }
@@ -222,18 +233,8 @@ pub(super) async fn remove(call: &Call<'_>) -> ApiResult {
 pub(super) async fn prune(call: &Call<'_>) -> ApiResult {
     let filters = call.query.filters()?;
     // Excludes the local networks behind the swarm's networks, so that no client prunes them.
-    let mut engines = serde_json::Map::new();
-    let ours = FilterTerm {
-        key: "label!".to_owned(),
-        value: LABEL.to_owned(),
-    };
-    for term in filters.iter().chain([&ours]) {
-        let values = engines.entry(&term.key).or_insert_with(|| json!([]));
-        if let Value::Array(values) = values {
-            values.push(json!(term.value));
-        }
-    }
-    let engines = encoded(&Value::Object(engines).to_string());
+    let engines = [filters.clone(), vec![term("label!", LABEL)]].concat();
+    let engines = encoded(&filters_json(&engines));
     let target = format!("/networks/prune?filters={engines}");
     let response = call.router.engine().ask(Method::POST, &target).await?;
     if response.status() != StatusCode::OK {

@@ -1,6 +1,8 @@
 //! Query parameters: flags as Go parses them, and filters in both formats that Docker's clients
 //! have used.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 use skep_proto::v1::FilterTerm;
 
@@ -28,6 +30,12 @@ impl Query {
             .extend_pairs(others)
             .append_pair(name, value)
             .finish()
+    }
+
+    /// Sets `name` to `value`.
+    pub fn set(&mut self, name: &str, value: &str) {
+        self.0.retain(|(key, _)| key != name);
+        self.0.push((name.to_owned(), value.to_owned()));
     }
 
     /// Returns the first value of `name`, or an empty string.
@@ -121,6 +129,15 @@ impl Query {
         }
         Ok(terms)
     }
+}
+
+/// Returns the value of the parameter `filters` for these terms.
+pub(super) fn filters_json(terms: &[FilterTerm]) -> String {
+    let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for term in terms {
+        keys.entry(&term.key).or_default().push(&term.value);
+    }
+    serde_json::json!(keys).to_string()
 }
 
 #[cfg(test)]

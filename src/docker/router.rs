@@ -92,6 +92,11 @@ impl Matched {
             .into_iter()
             .flat_map(|rest| rest.split('/').map(decoded));
         let segments: Vec<Cow<'_, str>> = [Cow::from(first)].into_iter().chain(rest).collect();
+        // The engine may know API versions that Skep does not, and has the containers.
+        let is_known = version.is_none_or(|version| Version::requested(version).is_ok());
+        if !is_known && method == "GET" && first == "containers" {
+            return None;
+        }
         ROUTES.iter().find_map(|route| {
             let is_method = [ANY, method].contains(&route.method);
             let arguments = is_method.then(|| arguments(route.path, &segments))??;
@@ -477,17 +482,19 @@ mod tests {
                 "networks/*/disconnect",
             ),
             ("POST", "/v1.41/containers/create", "containers/create"),
+            ("GET", "/v1.41/containers/json", "containers/json"),
+            ("GET", "/containers/services/json", "containers/*/json"),
         ] {
             let route = found(method, path).map(|(pattern, ..)| pattern);
             assert_eq!(route, Some(pattern), "{method} {path}");
         }
         for (method, path) in [
-            ("GET", "/v1.41/containers/json"),
+            ("GET", "/v1.99/containers/json"),
             ("POST", "/build"),
             ("POST", "/session"),
             ("POST", "/v1.41/exec/5ce0/start"),
             ("GET", "/"),
-            ("GET", "/v1.41/containers/services/json"),
+            ("GET", "/v1.41/containers/services/logs"),
             ("POST", "/v1.41/info"),
             ("GET", "/vnodes/nodes"),
             ("GET", "/%6Eodes"),

@@ -7,7 +7,7 @@ use skep_proto::v1::Kind;
 use super::error::ApiError;
 use super::response::ApiResult;
 use super::router::{Call, Payload};
-use super::{attach, events, exec, logs, networks, reads, swarm, system, writes};
+use super::{attach, containers, events, exec, logs, networks, reads, swarm, system, writes};
 
 /// Way in which a response is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,7 +124,7 @@ pub(super) static ROUTES: &[Route] = &[
     route("POST",   "configs/*/update",      Whole,    to!(writes::update_file, Kind::Config; body)),
     route("DELETE", "configs/*",             Whole,    to!(writes::remove_file, Kind::Config)),
     no_other(ANY,      "configs/**"),
-    // Networks are the swarm's or this host's, and new containers may be on either.
+    // Networks are the swarm's or this host's, and containers may be on either.
     route("GET",    "networks",              Whole,    to!(networks::list)),
     route("GET",    "networks/*",            Whole,    to!(networks::inspect)),
     route("POST",   "networks/create",       Whole,    to!(networks::create; body)),
@@ -134,4 +134,6 @@ pub(super) static ROUTES: &[Route] = &[
     route("DELETE", "networks/*",            Whole,    to!(networks::remove)),
     no_other(ANY,      "networks/**"),
     route("POST",   "containers/create",     Whole,    to!(attach::create; body)),
+    route("GET",    "containers/json",       Whole,    to!(containers::list)),
+    route("GET",    "containers/*/json",     Whole,    to!(containers::inspect)),
 ];

@@ -21,8 +21,8 @@ use crate::json::cluster;
 const POOLS_SINCE: Version = Version(1, 39);
 /// First API version with a configurable port for overlay traffic between hosts.
 const DATA_PATH_PORT_SINCE: Version = Version(1, 40);
-/// Docker's default prefix length of a subnet, if a client sets address pools without one.
-const SUBNET_BITS_OF_POOLS: u32 = 24;
+/// Docker's default prefix length of a subnet.
+const SUBNET_BITS: u32 = 24;
 
 /// Answers `GET /swarm/unlockkey`; the key is empty if autolock is off.
 pub(super) async fn unlock_key(call: &Call<'_>) -> ApiResult {
@@ -81,11 +81,11 @@ impl Init {
     pub(super) fn request(self, version: Version) -> Result<InitRequest, ApiError> {
         let mut spec = self.spec.over(ClusterSpec::default())?;
         spec.autolock |= self.auto_lock_managers;
+        spec.subnet_bits = SUBNET_BITS;
         if version >= POOLS_SINCE {
-            spec.subnet_bits = match self.subnet_size {
-                0 if !self.default_addr_pool.is_empty() => SUBNET_BITS_OF_POOLS,
-                bits => bits,
-            };
+            if self.subnet_size != 0 {
+                spec.subnet_bits = self.subnet_size;
+            }
             spec.address_pools = self.default_addr_pool;
         }
         if version >= DATA_PATH_PORT_SINCE {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn pools_alone_are_cut_as_docker_cuts_them() {
+    fn subnets_have_dockers_size_unless_the_client_sets_one() {
         let newest = Version(1, 51);
         let alone = r#"{"ListenAddr":"0.0.0.0:2377","DefaultAddrPool":["10.20.0.0/16"],
             "SubnetSize":0,"DataPathPort":5000,"Spec":{}}"#;
@@ -227,9 +227,13 @@ mod tests {
         let response = r#"{"DefaultAddrPool":["10.20.0.0/16"],"SubnetSize":26}"#;
         assert_eq!(founded(newest, response).subnet_bits, 26);
         let neither = r#"{"DefaultAddrPool":null,"SubnetSize":0}"#;
-        assert_eq!(founded(newest, neither), ClusterSpec::default());
+        let default = ClusterSpec {
+            subnet_bits: 24,
+            ..ClusterSpec::default()
+        };
+        assert_eq!(founded(newest, neither), default);
         let old = founded(Version(1, 38), alone);
-        assert_eq!(old, ClusterSpec::default());
+        assert_eq!(old, default);
         assert_eq!(founded(Version(1, 39), alone).data_path_port, 0);
     }
 }

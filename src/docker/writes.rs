@@ -18,7 +18,7 @@ use super::networks;
 use super::pin::pin;
 use super::response::{ApiResult, empty, json};
 use super::router::Call;
-use crate::json::{file, node};
+use crate::json::{Form, file, node};
 
 /// Header with registry credentials; Skep stores its value unchanged.
 const REGISTRY_AUTH: &str = "x-registry-auth";
@@ -28,10 +28,19 @@ async fn write(call: &Call<'_>, verb: Verb) -> Result<WriteResponse, ApiError> {
     call.ask(|client| client.renew(verb)).await
 }
 
+/// Converts a client's spec, so that the client reads it back as it wrote it. `base` supplies the
+/// fields that Docker's API lacks.
+fn convert(wanted: crate::json::ServiceSpec, base: ServiceSpec) -> Result<ServiceSpec, ApiError> {
+    let form = Form::new(&wanted);
+    let mut spec = wanted.over(base)?;
+    form.store(&mut spec);
+    Ok(spec)
+}
+
 /// Answers `POST /services/create`.
 pub(super) async fn create_service(call: &Call<'_>, sent: Incoming) -> ApiResult {
     let wanted = body::service(sent, call.version).await?;
-    let mut spec = wanted.over(ServiceSpec::default())?;
+    let mut spec = convert(wanted, ServiceSpec::default())?;
     networks::name_own(call.router.engine(), &mut spec).await?;
     set_registry_auth(&mut spec, &call.headers)?;
     let unpinned = pin(call, &mut spec, None).await;
@@ -64,7 +73,7 @@ pub(super) async fn update_service(call: &Call<'_>, sent: Incoming) -> ApiResult
     // object version differs and the update is refused.
     let old = service.spec.unwrap_or_default();
     let before = old.task.clone();
-    let mut spec = wanted.over(old)?;
+    let mut spec = convert(wanted, old)?;
     networks::name_own(call.router.engine(), &mut spec).await?;
     set_registry_auth(&mut spec, &call.headers)?;
     match call.query.get("registryAuthFrom") {

@@ -45,7 +45,7 @@ pub(crate) struct ContainerSpec {
     #[serde(skip_serializing_if = "is_default")]
     read_only: bool,
     #[serde(skip_serializing_if = "is_default")]
-    mounts: Vec<Mount>,
+    pub(super) mounts: Vec<Mount>,
     #[serde(skip_serializing_if = "Option::is_none")]
     stop_grace_period: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -2,8 +2,7 @@
 
 use skep_proto::defaults::{RESTART_DELAY_NS_DEFAULT, STOP_GRACE_PERIOD_NS_DEFAULT};
 use skep_proto::v1::{
-    DnsConfig, EndpointSpec, Placement, ResourceLimits, ResourceRequirements, Resources,
-    RestartPolicy, ServiceSpec, UpdateConfig,
+    DnsConfig, Placement, ResourceRequirements, RestartPolicy, ServiceSpec, UpdateConfig,
 };
 
 /// Fills in every default that Swarm fills in.
@@ -15,11 +14,8 @@ pub(crate) fn insert(spec: &mut ServiceSpec) {
             .get_or_insert(STOP_GRACE_PERIOD_NS_DEFAULT);
         container.dns.get_or_insert_with(DnsConfig::default);
     }
-    // Existing resources stay as they are, because Swarm does not complete them.
-    task.resources.get_or_insert(ResourceRequirements {
-        limits: Some(ResourceLimits::default()),
-        reservations: Some(Resources::default()),
-    });
+    task.resources
+        .get_or_insert_with(ResourceRequirements::default);
     task.restart
         .get_or_insert_with(RestartPolicy::default)
         .delay_ns
@@ -35,5 +31,4 @@ pub(crate) fn insert(spec: &mut ServiceSpec) {
             .monitor_ns
             .get_or_insert(monitor_ns);
     }
-    spec.endpoint.get_or_insert_with(EndpointSpec::default);
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use skep_proto::names::Words;
 use skep_proto::v1;
 
-use super::network::{NetworkIndex, VirtualIp};
+use super::network::{NetworkIndex, VirtualIp, in_order};
 use super::policy::word;
 use super::{ConversionError, View, if_set, is_default};
 
@@ -80,27 +80,48 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub fn new(service: &v1::Service, networks: &NetworkIndex, view: View) -> Self {
+    /// Converts a service's endpoint for `inspect`.
+    pub fn new(service: &v1::Service, networks: &NetworkIndex) -> Self {
         let spec = service.spec.as_ref();
-        let endpoint = spec.and_then(|spec| spec.endpoint.as_ref());
-        let task = spec.and_then(|spec| spec.task.as_ref());
-        let has_ports = endpoint.is_some_and(|endpoint| !endpoint.ports.is_empty());
-        let is_attached = task.is_some_and(|task| !task.networks.is_empty());
-        if view == View::Api && !has_ports && !is_attached {
-            return Self::default();
-        }
-        let spec = match (endpoint, view) {
-            (None, View::Inspect) => EndpointSpec {
+        let spec = match spec.and_then(|spec| spec.endpoint.as_ref()) {
+            Some(endpoint) => EndpointSpec::new(endpoint, View::Inspect),
+            None => EndpointSpec {
                 mode: Some(String::new()),
                 ..EndpointSpec::default()
             },
-            (None, View::Api) => EndpointSpec::new(&v1::EndpointSpec::default(), view),
-            (Some(endpoint), _) => EndpointSpec::new(endpoint, view),
         };
         Self {
             spec,
-            ports: ports(service.published(), view),
+            ports: ports(service.published(), View::Inspect),
             virtual_ips: networks.virtual_ips(&service.virtual_addresses),
+        }
+    }
+
+    /// Converts a service's endpoint for Docker's API, in the order of its spec as it was `written`.
+    /// `spec` is the endpoint spec that the client sees there.
+    pub fn for_api(
+        service: &v1::Service,
+        written: &v1::ServiceSpec,
+        spec: Option<&EndpointSpec>,
+        networks: &NetworkIndex,
+    ) -> Self {
+        let wanted = written.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+        let task = written.task.as_ref();
+        // Docker fills in an endpoint only if there is something to allocate.
+        if wanted.is_empty() && service.virtual_addresses.is_empty() {
+            return Self::default();
+        }
+        let mut published = service.published().to_vec();
+        published.sort_by_key(|port| {
+            wanted.iter().position(|wanted| {
+                (wanted.target_port, wanted.protocol) == (port.target_port, port.protocol)
+                    && [0, port.published_port].contains(&wanted.published_port)
+            })
+        });
+        Self {
+            spec: spec.cloned().unwrap_or_default(),
+            ports: ports(&published, View::Api),
+            virtual_ips: networks.virtual_ips(&in_order(&service.virtual_addresses, task)),
         }
     }
 }

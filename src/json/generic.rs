@@ -1,4 +1,4 @@
-//! Generic resources: one entry per named resource, or one per kind that is only counted.
+//! Generic resources: one entry per named resource, and one for the count of a kind.
 
 use serde::{Deserialize, Serialize};
 use skep_proto::v1;
@@ -39,7 +39,7 @@ pub(super) fn entries(resources: &[v1::GenericResource]) -> Vec<Generic> {
     let mut all = Vec::new();
     for resource in resources {
         let kind = || resource.kind.clone();
-        if resource.names.is_empty() {
+        if resource.names.is_empty() || resource.count != 0 {
             all.push(Generic {
                 discrete: Some(Discrete {
                     kind: kind(),

@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 use skep_proto::names::Words;
 use skep_proto::v1::{self, MountType};
 
-use super::{ConversionError, View, if_set};
+use super::{ConversionError, View, if_set, is_default};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Mount {
-    #[serde(rename = "Type", skip_serializing_if = "super::is_default")]
+    #[serde(rename = "Type", skip_serializing_if = "is_default")]
     kind: String,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     source: String,
-    #[serde(skip_serializing_if = "super::is_default")]
-    target: String,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) target: String,
+    #[serde(skip_serializing_if = "is_default")]
     read_only: bool,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     consistency: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     bind_options: Option<BindOptions>,
@@ -32,26 +32,26 @@ pub(crate) struct Mount {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct BindOptions {
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     propagation: String,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     non_recursive: bool,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     create_mountpoint: bool,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     read_only_non_recursive: bool,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     read_only_force_recursive: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct VolumeOptions {
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     no_copy: bool,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     labels: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     subpath: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     driver_config: Option<Driver>,
@@ -63,9 +63,9 @@ struct VolumeOptions {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Driver {
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub name: String,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     pub options: BTreeMap<String, String>,
 }
 
@@ -81,16 +81,54 @@ impl From<&v1::LogDriver> for Driver {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct TmpfsOptions {
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     size_bytes: i64,
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     mode: u32,
     /// Mount options, each a flag or a name with its value.
-    #[serde(skip_serializing_if = "super::is_default")]
+    #[serde(skip_serializing_if = "is_default")]
     options: Vec<Vec<String>>,
 }
 
+/// Object of a mount that Docker keeps even if it is empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Options {
+    Volume,
+    Driver,
+    Tmpfs,
+}
+
 impl Mount {
+    /// Returns the objects that are present, but empty.
+    pub(super) fn empty_options(&self) -> impl Iterator<Item = Options> {
+        let volume = self.volume_options.as_ref();
+        let driver = volume.and_then(|volume| volume.driver_config.as_ref());
+        let tmpfs = self.tmpfs_options.as_ref();
+        let all = [
+            (Options::Volume, volume.is_some_and(is_default)),
+            (Options::Driver, driver.is_some_and(is_default)),
+            (Options::Tmpfs, tmpfs.is_some_and(is_default)),
+        ];
+        all.into_iter()
+            .filter_map(|(options, is_empty)| is_empty.then_some(options))
+    }
+
+    /// Adds an empty object, unless the mount has one.
+    pub(super) fn add_empty(&mut self, options: Options) {
+        match options {
+            Options::Volume => {
+                self.volume_options.get_or_insert_default();
+            }
+            Options::Driver => {
+                let volume = self.volume_options.get_or_insert_default();
+                volume.driver_config.get_or_insert_default();
+            }
+            Options::Tmpfs => {
+                self.tmpfs_options.get_or_insert_default();
+            }
+        }
+    }
+
     pub(super) fn new(mount: &v1::Mount, view: View) -> Self {
         let words = |option: &str| option.splitn(2, '=').map(str::to_owned).collect();
         Self {

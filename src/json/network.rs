@@ -408,6 +408,18 @@ impl NetworkIndex {
     }
 }
 
+/// Returns addresses in Docker's order: on the ingress network first, then as `task` names its
+/// networks.
+pub(super) fn in_order(
+    addresses: &[v1::NetworkAddress],
+    task: Option<&v1::TaskSpec>,
+) -> Vec<v1::NetworkAddress> {
+    let named = task.map_or(&[][..], |task| &task.networks);
+    let mut addresses = addresses.to_vec();
+    addresses.sort_by_key(|address| named.iter().position(|n| n.network == address.network_id));
+    addresses
+}
+
 /// Virtual IP of a service on one network.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct VirtualIp {
@@ -443,12 +455,16 @@ struct AttachedSpec {
     name: String,
     labels: BTreeMap<String, String>,
     driver_configuration: Driver,
+    #[serde(rename = "IPv6Enabled", skip_serializing_if = "super::is_default")]
+    ipv6: bool,
     #[serde(skip_serializing_if = "super::is_default")]
     internal: bool,
     #[serde(skip_serializing_if = "super::is_default")]
     attachable: bool,
     #[serde(skip_serializing_if = "super::is_default")]
     ingress: bool,
+    #[serde(rename = "IPAMOptions")]
+    ipam: AttachedIpam,
     scope: &'static str,
 }
 
@@ -456,7 +472,18 @@ struct AttachedSpec {
 #[serde(rename_all = "PascalCase")]
 struct AttachedIpam {
     driver: Driver,
-    configs: Vec<Subnet>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    configs: Vec<AttachedSubnet>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AttachedSubnet {
+    subnet: String,
+    #[serde(skip_serializing_if = "super::is_default")]
+    range: String,
+    #[serde(skip_serializing_if = "super::is_default")]
+    gateway: String,
 }
 
 impl AttachedNetwork {
@@ -470,22 +497,37 @@ impl AttachedNetwork {
             id: id.to_owned(),
             ..*network.meta()
         };
+        let ipam = |name: &str, subnets: &[v1::Subnet]| {
+            // Like its addresses, the ingress network's subnets are shown for IPv4 only.
+            let subnets = subnets.iter().cloned();
+            let subnets = subnets.filter(|s| !spec.ingress || !s.subnet.contains(':'));
+            let configs = subnets.map(|s| AttachedSubnet {
+                subnet: s.subnet,
+                range: s.range,
+                gateway: s.gateway,
+            });
+            AttachedIpam {
+                driver: driver(name, BTreeMap::new()),
+                configs: configs.collect(),
+            }
+        };
+        // The spec of Docker's own ingress network names no drivers.
+        let named = |name: &'static str| if spec.ingress { "" } else { name };
         Self {
             head: Head::new(&meta, View::Api),
+            ipam: ipam("default", &network.subnets),
             spec: AttachedSpec {
+                ipam: ipam(named("default"), &spec.subnets),
+                driver_configuration: driver(named(OVERLAY), spec.options.clone()),
                 name: spec.name,
                 labels: spec.labels,
-                driver_configuration: driver(OVERLAY, BTreeMap::new()),
+                ipv6: spec.ipv6 && !spec.ingress,
                 internal: spec.internal,
                 attachable: spec.attachable,
                 ingress: spec.ingress,
                 scope: SWARM,
             },
             driver_state: driver(OVERLAY, spec.options),
-            ipam: AttachedIpam {
-                driver: driver("default", BTreeMap::new()),
-                configs: network.subnets.iter().map(Into::into).collect(),
-            },
         }
     }
 }

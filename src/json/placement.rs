@@ -164,7 +164,7 @@ pub(super) struct Resources {
     #[serde(skip_serializing_if = "Option::is_none")]
     limits: Option<Limits>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    reservations: Option<Amounts>,
+    pub reservations: Option<Amounts>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     swap_bytes: Option<i64>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
@@ -191,7 +191,7 @@ pub(super) struct Amounts {
     #[serde(skip_serializing_if = "is_default")]
     memory_bytes: i64,
     #[serde(skip_serializing_if = "is_default")]
-    generic_resources: Vec<Generic>,
+    pub generic_resources: Vec<Generic>,
 }
 
 impl Amounts {

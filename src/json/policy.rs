@@ -18,7 +18,7 @@ pub(super) struct RestartPolicy {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_attempts: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    window: Option<i64>,
+    pub window: Option<i64>,
 }
 
 impl RestartPolicy {

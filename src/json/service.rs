@@ -13,7 +13,7 @@ use super::moves::SlotHome;
 use super::network::NetworkIndex;
 use super::scaling::Scaled;
 use super::spec::ServiceSpec;
-use super::{Head, View, is_default, time};
+use super::{Head, View, form, is_default, time};
 
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -73,7 +73,11 @@ impl Service {
     /// Converts a service for `inspect`; the names of its networks are looked up in `networks`.
     pub fn new(service: &v1::Service, networks: &NetworkIndex) -> Self {
         let empty = v1::ServiceSpec::default();
-        let spec = service.spec.as_ref().unwrap_or(&empty);
+        let specs = (
+            service.spec.as_ref().unwrap_or(&empty).into(),
+            service.previous_spec.as_ref().map(Into::into),
+        );
+        let endpoint = Endpoint::new(service, networks);
         Self {
             schedule_status: service.schedule_status.as_ref().map(Into::into),
             homes: service.homes.iter().map(Into::into).collect(),
@@ -84,36 +88,34 @@ impl Service {
                 .iter()
                 .flat_map(SlotBackup::all)
                 .collect(),
-            ..Self::common(
-                service,
-                (spec, service.previous_spec.as_ref()),
-                networks,
-                View::Inspect,
-            )
+            ..Self::common(service, specs, endpoint, View::Inspect)
         }
     }
 
     /// Converts a service for Docker's API, with its specs as their author wrote them.
     pub(crate) fn for_api(service: &v1::Service, networks: &NetworkIndex) -> Self {
         let empty = v1::ServiceSpec::default();
-        let spec = service.wording.as_deref().or(service.spec.as_ref());
+        let written = service.wording.as_deref().or(service.spec.as_ref());
+        let written = written.unwrap_or(&empty);
         let previous = service.previous_wording.as_deref();
         let previous = previous.or(service.previous_spec.as_ref());
-        let specs = (spec.unwrap_or(&empty), previous);
-        Self::common(service, specs, networks, View::Api)
+        let spec = form::service(written);
+        let endpoint = Endpoint::for_api(service, written, spec.endpoint_spec.as_ref(), networks);
+        let specs = (spec, previous.map(form::service));
+        Self::common(service, specs, endpoint, View::Api)
     }
 
     fn common(
         service: &v1::Service,
-        (spec, previous): (&v1::ServiceSpec, Option<&v1::ServiceSpec>),
-        networks: &NetworkIndex,
+        (spec, previous_spec): (ServiceSpec, Option<ServiceSpec>),
+        endpoint: Endpoint,
         view: View,
     ) -> Self {
         Self {
             head: Head::new(service.meta(), view),
-            spec: ServiceSpec::new(spec, view),
-            previous_spec: previous.map(|spec| ServiceSpec::new(spec, view)),
-            endpoint: Endpoint::new(service, networks, view),
+            spec,
+            previous_spec,
+            endpoint,
             update_status: service
                 .update_status
                 .as_ref()

@@ -24,8 +24,8 @@ use crate::parse;
 pub struct ServiceSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<String>,
-    labels: BTreeMap<String, String>,
-    task_template: TaskSpec,
+    pub(super) labels: BTreeMap<String, String>,
+    pub(super) task_template: TaskSpec,
     mode: Mode,
     #[serde(skip_serializing_if = "Option::is_none")]
     update_config: Option<UpdateConfig>,
@@ -33,9 +33,9 @@ pub struct ServiceSpec {
     rollback_config: Option<UpdateConfig>,
     /// Networks, as clients set them before the task template had the field.
     #[serde(skip_serializing_if = "is_default")]
-    networks: Vec<AttachmentConfig>,
+    pub(super) networks: Vec<AttachmentConfig>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    endpoint_spec: Option<EndpointSpec>,
+    pub(super) endpoint_spec: Option<EndpointSpec>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     schedule: Option<Schedule>,
     #[serde(skip_deserializing, skip_serializing_if = "is_default")]
@@ -180,7 +180,9 @@ impl ServiceSpec {
 
     /// Copies the networks to the field where old clients look for them.
     pub(crate) fn for_old_clients(&mut self) {
-        self.networks.clone_from(&self.task_template.networks);
+        if !self.task_template.networks.is_empty() {
+            self.networks.clone_from(&self.task_template.networks);
+        }
     }
 
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks.
@@ -223,15 +225,15 @@ impl ServiceSpec {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct TaskSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
-    container_spec: Option<ContainerSpec>,
+    pub(super) container_spec: Option<ContainerSpec>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    resources: Option<Resources>,
+    pub(super) resources: Option<Resources>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    restart_policy: Option<RestartPolicy>,
+    pub(super) restart_policy: Option<RestartPolicy>,
     #[serde(skip_serializing_if = "Option::is_none")]
     placement: Option<Placement>,
     #[serde(skip_serializing_if = "is_default")]
-    networks: Vec<AttachmentConfig>,
+    pub(super) networks: Vec<AttachmentConfig>,
     #[serde(skip_serializing_if = "Option::is_none")]
     log_driver: Option<Driver>,
     #[serde(
@@ -318,7 +320,10 @@ impl TaskSpec {
         let mut task = v1::TaskSpec {
             container: Some(container.over(base.container.unwrap_or_default())?),
             restart: restart.transpose()?,
-            placement: if_set(self.placement.unwrap_or_default().over(base.placement)),
+            placement: match self.placement {
+                Some(placement) => Some(placement.over(base.placement)),
+                None => if_set(Placement::default().over(base.placement)),
+            },
             log_driver: self.log_driver.map(|driver| v1::LogDriver {
                 name: driver.name,
                 options: driver.options,

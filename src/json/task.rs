@@ -11,9 +11,9 @@ use super::companion::CompanionStatus;
 use super::endpoint::{Port, ports};
 use super::generic::{self, Generic};
 use super::job::iteration;
-use super::network::{NetworkAttachment, NetworkIndex};
+use super::network::{NetworkAttachment, NetworkIndex, in_order};
 use super::spec::TaskSpec;
-use super::{Head, Version, View, if_set, is_default};
+use super::{Head, Version, View, form, if_set, is_default};
 use crate::ui::human;
 
 #[derive(Debug, Clone, Serialize)]
@@ -112,9 +112,10 @@ impl Task {
         Self {
             name: Some(task.name()),
             slot: task.slot,
+            networks_attachments: networks.attachments(&task.addresses),
             assigned_generic_resources: generic::entries(&task.generic),
             verdict: task.verdict.as_ref().map(Into::into),
-            ..Self::common(task, service, networks, View::Inspect)
+            ..Self::common(task, service, View::Inspect)
         }
     }
 
@@ -124,7 +125,13 @@ impl Task {
         service: Option<&v1::Service>,
         networks: &NetworkIndex,
     ) -> Self {
-        let mut shown = Self::common(task, service, networks, View::Api);
+        let mut shown = Self::common(task, service, View::Api);
+        let written = service.and_then(|service| written(service, task.template_version));
+        if let Some(spec) = written {
+            shown.spec = spec.task.as_ref().map(|task| form::task(spec, task));
+        }
+        let template = written.and_then(|spec| spec.task.as_ref());
+        shown.networks_attachments = networks.attachments(&in_order(&task.addresses, template));
         shown.spec.get_or_insert_with(|| {
             // Docker's client reads the image even of a task whose template is gone.
             let container = Some(v1::ContainerSpec::default());
@@ -150,12 +157,7 @@ impl Task {
         shown
     }
 
-    fn common(
-        task: &v1::Task,
-        service: Option<&v1::Service>,
-        networks: &NetworkIndex,
-        view: View,
-    ) -> Self {
+    fn common(task: &v1::Task, service: Option<&v1::Service>, view: View) -> Self {
         let status = task.status.clone().unwrap_or_default();
         let template = service
             .and_then(|service| service.template(task.template_version))
@@ -170,13 +172,27 @@ impl Task {
             node_id: task.node_id.clone(),
             status: Status::new(status, view),
             desired_state: task.desired().word(),
-            networks_attachments: networks.attachments(&task.addresses),
+            networks_attachments: Vec::new(),
             generic_resources: Vec::new(),
             assigned_generic_resources: Vec::new(),
             job_iteration: None,
             verdict: None,
         }
     }
+}
+
+/// Returns the spec that a template comes from, as it was written; `None` if it is neither the
+/// service's present nor its previous one.
+fn written(service: &v1::Service, template_version: u64) -> Option<&v1::ServiceSpec> {
+    let template = &service.template(template_version)?.task;
+    let specs = [
+        (&service.spec, &service.wording),
+        (&service.previous_spec, &service.previous_wording),
+    ];
+    specs.into_iter().find_map(|(spec, wording)| {
+        let spec = spec.as_ref().filter(|spec| spec.task == *template)?;
+        Some(wording.as_deref().unwrap_or(spec))
+    })
 }
 
 impl Status {

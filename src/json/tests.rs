@@ -438,7 +438,7 @@ fn defaults_are_shown_when_they_are_asked_for() {
                     "DNSConfig": {},
                     "Isolation": "default",
                 },
-                "Resources": { "Limits": {}, "Reservations": {} },
+                "Resources": {},
                 "RestartPolicy": {
                     "Condition": "any", "Delay": 5_000_000_000_u64, "MaxAttempts": 0,
                 },
@@ -455,7 +455,6 @@ fn defaults_are_shown_when_they_are_asked_for() {
                 "Parallelism": 1, "FailureAction": "pause", "Monitor": 5_000_000_000_u64,
                 "MaxFailureRatio": 0, "Order": "stop-first",
             },
-            "EndpointSpec": { "Mode": "vip" },
         })
     );
 }

@@ -123,12 +123,9 @@ fn timestamp(ns: i64) -> Timestamp {
 /// Formats generic resources by number or by name: `SSD=3, GPU=a+b`.
 pub fn generic(resources: &[GenericResource]) -> String {
     let one = |r: &GenericResource| {
-        let amount = if r.names.is_empty() {
-            r.count.to_string()
-        } else {
-            r.names.join("+")
-        };
-        format!("{}={amount}", r.kind)
+        let count = (r.names.is_empty() || r.count != 0).then(|| r.count.to_string());
+        let amounts: Vec<&str> = r.names.iter().chain(&count).map(String::as_str).collect();
+        format!("{}={}", r.kind, amounts.join("+"))
     };
     resources.iter().map(one).collect::<Vec<_>>().join(", ")
 }

@@ -68,7 +68,7 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
             .hint("run `skep swarm init` first"));
     }
     let context = Context { world, now, seed };
-    let execution = room::made(&context, run(&context, verb)?);
+    let execution = room::made(&context, run(&context, verb, request.renew)?);
     limits::check(world, &execution.changes)?;
     Ok(match updated_kind(verb) {
         Some(kind) if request.renew && !has_older_manager(world) => {
@@ -134,10 +134,10 @@ fn renewed(context: &Context<'_>, kind: Kind, execution: Execution) -> Execution
     renewed
 }
 
-fn run(context: &Context<'_>, verb: &Verb) -> Result<Execution> {
+fn run(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Execution> {
     match verb {
         Verb::CreateService(verb) => service::create(context, verb),
-        Verb::UpdateService(verb) => update_service::update(context, verb),
+        Verb::UpdateService(verb) => update_service::update(context, verb, renew),
         Verb::ScaleService(verb) => update_service::scale(context, verb),
         Verb::ScaleByLoad(verb) => scale_by_load::scale(context, verb),
         Verb::FollowImage(verb) => follow_image::follow(context, verb),

@@ -20,12 +20,19 @@ use crate::resolve;
 use crate::state::network::chosen;
 use crate::state::service::depend::check_order;
 use crate::state::service::{
-    REPLICAS_MAX, addresses, canonical, free_to_publish, job, registry, wording,
+    REPLICAS_MAX, addresses, canonical, free_to_publish, job, registry, with_old_wording, wording,
 };
 
 /// Sets a new spec, or rolls back to the previous one. Either way the state of an earlier
 /// update is reset, so a paused one resumes.
-pub(super) fn update(context: &Context<'_>, verb: &UpdateService) -> Result<Execution> {
+///
+/// With `renew`, as for Docker's clients, the spec is kept exactly as written, and the old one
+/// becomes the previous spec even if both mean the same.
+pub(super) fn update(
+    context: &Context<'_>,
+    verb: &UpdateService,
+    renew: bool,
+) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
     let (object, inspect) = names(found);
     same_version(&object, &inspect, found.meta().version, verb.version)?;
@@ -86,6 +93,13 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateService) -> Result<Exec
     let mut service = replaced(context, found, old, meant.clone());
     if is_changed {
         service.followed_image = follow_image::kept(found, &service);
+    } else if renew && !is_updating(found) {
+        service.previous_spec.clone_from(&found.spec);
+        service.previous_wording.clone_from(&found.wording);
+        service.update_status = None;
+    }
+    if !renew {
+        spec = with_old_wording(found, spec);
     }
     service.wording = wording(spec, &meant);
     let abandoned = home::reset(context, &mut service, &verb.reset_homes)?;
@@ -197,8 +211,8 @@ pub(super) fn replaced(
         service.previous_wording = service.wording.take();
         service.update_status = None;
     }
+    service.wording = wording(with_old_wording(found, new.clone()), &new);
     service.spec = Some(new);
-    service.wording = None;
     job::updated(&mut service, before.as_ref(), context.now);
     service
 }
@@ -224,19 +238,18 @@ pub(super) fn taken_back(context: &Context<'_>, found: &Service, message: &str) 
         .map_err(|e| e.on(format!("service {}", found.name())))?;
     chosen::free(context.world, found.id(), &previous)
         .map_err(|e| e.on(format!("service {}", found.name())))?;
-    let is_other = found.spec.as_ref() != Some(&previous);
-    if is_other {
+    if found.spec.as_ref() != Some(&previous) {
         follow_image::taken_back(&mut service, message, context.now);
         template::follow(context, &mut service, &previous);
-        if let Some(wording) = &mut service.previous_wording {
-            wording.stopped = previous.stopped;
-        }
-        service.previous_spec = service.spec.replace(previous);
-        std::mem::swap(&mut service.wording, &mut service.previous_wording);
     }
+    if let Some(wording) = &mut service.previous_wording {
+        wording.stopped = previous.stopped;
+    }
+    service.previous_spec = service.spec.replace(previous);
+    std::mem::swap(&mut service.wording, &mut service.previous_wording);
     // The status is set even if no task has to be replaced, because clients wait for the rollback's
     // completion.
-    service.update_status = is_other.then(|| UpdateStatus {
+    service.update_status = Some(UpdateStatus {
         state: update_status::State::RollbackStarted.into(),
         started_at_ns: context.now,
         state_since_ns: context.now,

@@ -1,7 +1,9 @@
 //! Comparison tests: real Docker Swarm and Skep on hosts of one lab get the same requests,
 //! and their results are compared.
 
+mod api;
 mod differences;
+mod generated;
 mod plain;
 mod prometheus;
 mod session;

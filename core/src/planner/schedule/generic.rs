@@ -18,8 +18,9 @@ pub(in crate::planner) enum Amount {
     Count(i64),
     /// All resources of the kind that the node has, at least one.
     All,
-    /// Specific resources, by name or by the part of the name after the last `=`.
-    These(Vec<String>),
+    /// Specific resources, by name or by the part of the name after the last `=`, and a number of
+    /// others.
+    These(Vec<String>, i64),
 }
 
 /// Resources of one kind that tasks hold.
@@ -58,13 +59,13 @@ impl Want {
                 kind: g.kind.clone(),
                 amount: match g.names.as_slice() {
                     [] => Amount::Count(g.count),
-                    names => Amount::These(names.to_vec()),
+                    names => Amount::These(names.to_vec(), g.count),
                 },
             })
             .collect();
         if let Some(gpus) = &task.gpus {
             let amount = if !gpus.ids.is_empty() {
-                Amount::These(gpus.ids.clone())
+                Amount::These(gpus.ids.clone(), 0)
             } else if gpus.count < 0 {
                 Amount::All
             } else {
@@ -82,7 +83,8 @@ impl Want {
         match &self.amount {
             Amount::Count(count) => format!("{count} {}", self.kind),
             Amount::All => format!("all {}", self.kind),
-            Amount::These(ids) => format!("{} {}", self.kind, ids.join(", ")),
+            Amount::These(ids, 0) => format!("{} {}", self.kind, ids.join(", ")),
+            Amount::These(ids, more) => format!("{} {} and {more} more", self.kind, ids.join(", ")),
         }
     }
 
@@ -111,7 +113,7 @@ impl Want {
                     Ok(given(supply.count, Vec::new()))
                 }
                 Amount::All => Err(self.short(counted.max(1))),
-                Amount::These(ids) => Err(self.short(len(ids.len()))),
+                Amount::These(ids, _) => Err(self.short(len(ids.len()))),
             };
         }
         let is_free = |name: &&str| !taken.is_some_and(|t| t.names.contains_key(*name));
@@ -128,7 +130,7 @@ impl Want {
             }
             Amount::All if free.len() == supply.names.len() => free,
             Amount::All => return Err(self.short(len(supply.names.len() - free.len()))),
-            Amount::These(ids) => {
+            Amount::These(ids, more) => {
                 let mut chosen = Vec::new();
                 for id in ids {
                     let is = |name: &&str| *name == id || name.rsplit('=').next() == Some(id);
@@ -137,8 +139,11 @@ impl Want {
                         _ => {}
                     }
                 }
-                if chosen.len() < ids.len() {
-                    return Err(self.short(len(ids.len() - chosen.len())));
+                free.retain(|name| !chosen.contains(name));
+                chosen.extend(free.into_iter().take(size(*more)));
+                let wanted = ids.len().saturating_add(size(*more));
+                if chosen.len() < wanted {
+                    return Err(self.short(len(wanted - chosen.len())));
                 }
                 chosen
             }
@@ -279,6 +284,25 @@ mod tests {
         take(&mut taken, &given, 1);
         let short = choose(&wants, &node, &taken).unwrap_err();
         assert_eq!((short.wanted.as_str(), short.missing), ("FPGA b", 1));
+    }
+
+    #[test]
+    fn a_count_beside_names_asks_for_that_many_others() {
+        let wants = Want::of(&TaskSpec {
+            generic_resources: vec![GenericResource {
+                kind: "GPU".into(),
+                count: 1,
+                names: vec!["a".into()],
+            }],
+            ..TaskSpec::default()
+        });
+        let on = |names: &[&str]| choose(&wants, &node(&[("GPU", 0, names)]), &TakenOf::new());
+        assert_eq!(on(&["a", "b", "c"]).unwrap()[0].names, ["a", "b"]);
+        for names in [&["a"][..], &["b", "c"]] {
+            let short = on(names).unwrap_err();
+            assert_eq!(short.wanted, "GPU a and 1 more");
+            assert_eq!(short.missing, 1);
+        }
     }
 
     #[test]

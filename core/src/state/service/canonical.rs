@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use skep_proto::names::FORM_LABEL;
 use skep_proto::v1::{
     Affinity, ContainerSpec, Device, EndpointSpec, Mount, Placement, Replicated,
-    ResourceRequirements, ServiceSpec, TaskSpec, service_spec::Mode,
+    ResourceRequirements, Service, ServiceSpec, TaskSpec, service_spec::Mode,
 };
 
 use super::addresses;
@@ -20,6 +21,7 @@ use crate::state::check;
 /// begins with. Idempotent.
 pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
+    spec.labels.remove(FORM_LABEL);
     if let Some(scaling) = spec.scaling.as_mut().filter(|s| s.min == 0) {
         scaling.max = scaling.max.max(1);
     }
@@ -65,6 +67,34 @@ pub fn wording(mut written: ServiceSpec, canonical: &ServiceSpec) -> Option<Box<
         container.registry_auth.clear();
     }
     Some(Box::new(written))
+}
+
+/// Returns a new spec for `service` with the parts that it leaves unchanged as they were written.
+/// Skep's own clients edit the canonical form, and Docker's clients still expect what they wrote.
+pub(crate) fn with_old_wording(service: &Service, mut new: ServiceSpec) -> ServiceSpec {
+    macro_rules! keep {
+        ($new:ident, $old:ident, $written:ident: $($part:ident)+) => {$(
+            if $new.$part == $old.$part {
+                $new.$part.clone_from(&$written.$part);
+            }
+        )+};
+    }
+    let (Some(old), Some(written)) = (&service.spec, &service.wording) else {
+        return new;
+    };
+    keep!(new, old, written: endpoint);
+    if let Some(form) = written.labels.get(FORM_LABEL) {
+        new.labels.insert(FORM_LABEL.to_owned(), form.clone());
+    }
+    if let (Some(new), Some(old), Some(written)) = (&mut new.task, &old.task, &written.task) {
+        keep!(new, old, written: resources generic_resources restart placement networks log_driver);
+        let containers = (&mut new.container, &old.container, &written.container);
+        if let (Some(new), Some(old), Some(written)) = containers {
+            keep!(new, old, written: env groups hosts dns health mounts secrets configs);
+            keep!(new, old, written: cap_add cap_drop ulimits privileges);
+        }
+    }
+    new
 }
 
 /// Whether tasks of the old template must be replaced to match the new one. Both are

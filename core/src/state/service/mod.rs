@@ -26,6 +26,7 @@ pub mod sleep;
 mod volume_backup;
 mod volumes;
 
+pub(crate) use canonical::with_old_wording;
 pub use canonical::{canonical, replaces_tasks, wording};
 pub(in crate::state) use endpoint::held;
 pub use endpoint::{

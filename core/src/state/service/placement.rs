@@ -168,7 +168,9 @@ pub(super) fn generic(task: &TaskSpec) -> Result<()> {
         }
         if !wanted.names.is_empty() {
             names(&at, wanted)?;
-            continue;
+            if wanted.count == 0 {
+                continue;
+            }
         }
         if !(1..=GENERIC_COUNT_MAX).contains(&wanted.count) {
             return Err(Error::invalid(
@@ -193,7 +195,7 @@ pub(super) fn generic(task: &TaskSpec) -> Result<()> {
     self::gpus("task.gpus", gpus)
 }
 
-/// Checks requested resources that are given by name instead of by count.
+/// Checks requested resources that are given by name.
 fn names(field: &str, wanted: &GenericResource) -> Result<()> {
     let at = format!("{field}.names");
     at_most(&at, wanted.names.len(), GENERIC_MAX)?;
@@ -203,13 +205,6 @@ fn names(field: &str, wanted: &GenericResource) -> Result<()> {
         if wanted.names.iter().take(i).any(|other| other == name) {
             return Err(Error::invalid(at, format!("{name} was named before")));
         }
-    }
-    if wanted.count != 0 {
-        return Err(check::conflict(
-            &format!("{field}.count"),
-            &at,
-            format!("says how much of {} it is to have", wanted.kind),
-        ));
     }
     Ok(())
 }
@@ -394,8 +389,9 @@ mod tests {
         assert_eq!(refused(with(&[("GPU", 0, &[])])), format!("{at}[0].count"));
         assert_eq!(refused(with(&[("GPU", -1, &[])])), format!("{at}[0].count"));
         assert_eq!(with(&[("GPU", 0, &["a", "b"])]), Ok(()));
+        assert_eq!(with(&[("GPU", 2, &["a"])]), Ok(()));
         assert_eq!(
-            refused(with(&[("GPU", 2, &["a"])])),
+            refused(with(&[("GPU", -2, &["a"])])),
             format!("{at}[0].count")
         );
         assert_eq!(

@@ -1,4 +1,7 @@
-//! Tests that clients of Docker's API see a new version after each update.
+//! Tests that clients of Docker's API see a new version after each update, and the specs that they
+//! wrote.
+
+use skep_proto::names::FORM_LABEL;
 
 use super::*;
 use crate::testing::spec;
@@ -72,4 +75,69 @@ fn nodes_and_the_swarm_get_new_versions_too() {
     assert_eq!(swarm.node(NODE).spec, node.spec);
     assert!(swarm.cluster().meta().version > cluster.meta().version);
     assert_eq!(swarm.cluster().spec, cluster.spec);
+}
+
+fn update_to(swarm: &Swarm, spec: ServiceSpec) -> UpdateService {
+    UpdateService {
+        service: "web".into(),
+        version: swarm.service("web").meta().version,
+        spec: Some(spec),
+        ..UpdateService::default()
+    }
+}
+
+#[test]
+fn an_update_that_changes_nothing_sets_the_previous_spec_if_it_is_renewed() {
+    let mut swarm = Swarm::founded();
+    let spec = spec("web");
+    swarm.ok(Verb::CreateService(CreateService {
+        spec: Some(spec.clone()),
+    }));
+    let mut labelled = spec;
+    labelled.labels.insert("a".into(), "b".into());
+    for is_repeated in [false, true] {
+        let verb = Verb::UpdateService(update_to(&swarm, labelled.clone()));
+        renew(&mut swarm, verb);
+        let service = swarm.service("web");
+        assert_eq!(service.previous_spec == service.spec, is_repeated);
+    }
+    // Docker's client waits for the end of a rollback, even if it changes nothing.
+    let rollback = Verb::UpdateService(UpdateService {
+        rollback: true,
+        ..update_to(&swarm, labelled.clone())
+    });
+    renew(&mut swarm, rollback);
+    let service = swarm.service("web");
+    assert_eq!(service.spec.unwrap().labels, labelled.labels);
+    assert!(service.update_status.is_some());
+}
+
+#[test]
+fn other_clients_keep_the_wording_of_what_they_do_not_change() {
+    let mut swarm = Swarm::founded();
+    let mut written = spec("web");
+    written.endpoint = Some(EndpointSpec::default());
+    written.labels.insert(FORM_LABEL.into(), "{}".into());
+    let container = written.task.as_mut().unwrap().container.as_mut().unwrap();
+    container.env = vec!["B=1".into(), "A=1".into()];
+    swarm.ok(Verb::CreateService(CreateService {
+        spec: Some(written.clone()),
+    }));
+    let mut edited = swarm.service("web").spec.unwrap();
+    assert!(!edited.labels.contains_key(FORM_LABEL));
+    for spec in [&mut edited, &mut written] {
+        spec.labels.insert("a".into(), "b".into());
+    }
+    swarm.ok(Verb::UpdateService(update_to(&swarm, edited.clone())));
+    swarm.ok(Verb::RestartService(RestartService {
+        service: "web".into(),
+    }));
+    let kept = swarm.service("web").wording.unwrap();
+    assert_eq!(kept.labels, written.labels);
+    assert_eq!(kept.endpoint, written.endpoint);
+    assert_eq!(kept.container().unwrap().env, ["B=1", "A=1"]);
+
+    let verb = Verb::UpdateService(update_to(&swarm, edited));
+    renew(&mut swarm, verb);
+    assert_eq!(swarm.service("web").wording, None);
 }

@@ -127,8 +127,6 @@ fn an_update_that_says_the_same_changes_nothing() {
     let before = swarm.service("web");
     swarm.ok(update(&swarm, "web", other));
     let mut after = swarm.service("web");
-    assert_ne!(after.wording, before.wording, "it is shown as it was said");
-    after.wording.clone_from(&before.wording);
     let version = |service: &Service| service.meta.as_ref().map(|meta| meta.version);
     assert_eq!(version(&after), version(&before));
     after.meta.clone_from(&before.meta);

@@ -15,6 +15,7 @@ use bollard::models::{
 };
 use bollard::query_parameters::ListNetworksOptionsBuilder;
 use ipnet::IpNet;
+use skep_proto::names::{NETWORK_KIND_LABEL, NETWORK_NAME_LABEL};
 use skep_proto::v1::{Assignment, HostNetwork};
 use tokio::sync::{Mutex, Notify};
 
@@ -254,6 +255,11 @@ impl Bridges {
         };
         let api = self.api().await?;
         let words = |pairs: Vec<(String, String)>| Some(HashMap::from_iter(pairs));
+        let kind = match (network.ingress, network.internal) {
+            (true, _) => "ingress",
+            (false, true) => "internal",
+            (false, false) => "",
+        };
         let request = NetworkCreateRequest {
             name: name.to_owned(),
             driver: Some("bridge".to_owned()),
@@ -267,6 +273,8 @@ impl Bridges {
             options: words(options(api, bridge, mtu)),
             labels: words(vec![
                 (LABEL_NETWORK.to_owned(), network.id.clone()),
+                (NETWORK_NAME_LABEL.to_owned(), network.name.clone()),
+                (NETWORK_KIND_LABEL.to_owned(), kind.to_owned()),
                 (LABEL_CLUSTER.to_owned(), self.owner.cluster_id.clone()),
                 (LABEL_API.to_owned(), format!("{}.{}", api.0, api.1)),
             ]),

@@ -1,0 +1,234 @@
+//! The engine's bridge networks behind the swarm's networks. They have their own ids, and sometimes
+//! their own names, which Docker's clients do not expect: requests and responses are translated.
+//! All that is needed comes from the engine, so this works on workers and without a quorum.
+
+use std::collections::BTreeMap;
+
+use hyper::body::Bytes;
+use hyper::{Method, StatusCode};
+use serde_json::{Value, json};
+use skep_proto::names::{NETWORK_KIND_LABEL, NETWORK_NAME_LABEL};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{FilterTerm, Meta, Network, NetworkSpec, Subnet};
+
+use super::engine::Engine;
+use super::error::ApiError;
+use super::networks::{encoded, parse_list};
+use crate::json::network::OVERLAY;
+
+/// Label of an engine's local network, with the id of the swarm network that it belongs to.
+pub(super) const LABEL: &str = "io.skep.network";
+
+/// The engine's local network behind a network of the swarm.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct LocalNetwork {
+    pub id: String,
+    pub name: String,
+    /// The swarm's network, as far as this host knows it: without labels and options.
+    pub swarm: Network,
+}
+
+impl LocalNetwork {
+    /// Lists the local networks of the swarm.
+    pub async fn all(engine: &Engine) -> Result<Vec<Self>, ApiError> {
+        let filters = json!({ "label": [LABEL] }).to_string();
+        let target = format!("/networks?filters={}", encoded(&filters));
+        let response = engine.ask(Method::GET, &target).await?;
+        let all = parse_list(response.body())?;
+        Ok(all.iter().filter_map(Self::read).collect())
+    }
+
+    /// Looks up a local network by the engine's or the swarm's name or id for it; `None` if it is
+    /// the engine's own or unknown.
+    pub async fn find(engine: &Engine, reference: &str) -> Result<Option<Self>, ApiError> {
+        let target = format!("/networks/{}", encoded(reference));
+        let response = engine.ask(Method::GET, &target).await?;
+        if response.status() == StatusCode::OK {
+            let found = serde_json::from_slice(response.body()).unwrap_or_default();
+            return Ok(Self::read(&found));
+        }
+        let mut all = Self::all(engine).await?;
+        all.retain(|local| local.is_called(reference));
+        Ok(all.pop().filter(|_| all.is_empty()))
+    }
+
+    /// Whether `reference` is the swarm's name for the network, or a prefix of its id.
+    pub fn is_called(&self, reference: &str) -> bool {
+        !reference.is_empty()
+            && (self.swarm.name() == reference || self.swarm.id().starts_with(reference))
+    }
+
+    /// Reads the engine's JSON of a network; `None` if it is not the swarm's.
+    pub fn read(network: &Value) -> Option<Self> {
+        let text = |path| network.pointer(path).and_then(Value::as_str);
+        let label = |key: &str| network.get("Labels")?.get(key)?.as_str();
+        let (id, local_name) = (label(LABEL)?, text("/Name")?);
+        // Networks that an earlier version created have no label with their name or kind.
+        let name = label(NETWORK_NAME_LABEL).unwrap_or(match local_name {
+            "0.ingress" => "ingress",
+            other => other,
+        });
+        let kind = label(NETWORK_KIND_LABEL);
+        let configs = network.pointer("/IPAM/Config").and_then(Value::as_array);
+        let subnets = configs.into_iter().flatten().filter_map(|config| {
+            Some(Subnet {
+                subnet: config.get("Subnet")?.as_str()?.to_owned(),
+                gateway: config.get("Gateway")?.as_str()?.to_owned(),
+                ..Subnet::default()
+            })
+        });
+        let created = text("/Created").and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        let created = created.and_then(|time| i64::try_from(time.as_nanosecond()).ok());
+        let spec = NetworkSpec {
+            name: name.to_owned(),
+            ingress: kind.unwrap_or(name) == "ingress",
+            internal: kind == Some("internal"),
+            // In a range of one address, the gateway has it, so that none is left for a container.
+            attachable: !text("/IPAM/Config/0/IPRange").is_some_and(|range| range.ends_with("/32")),
+            ipv6: network.get("EnableIPv6") == Some(&Value::Bool(true)),
+            ..NetworkSpec::default()
+        };
+        Some(Self {
+            id: text("/Id")?.to_owned(),
+            name: local_name.to_owned(),
+            swarm: Network {
+                meta: Some(Meta {
+                    id: id.to_owned(),
+                    created_at_ns: created.unwrap_or_default(),
+                    ..Meta::default()
+                }),
+                spec: Some(spec),
+                subnets: subnets.collect(),
+                ..Network::default()
+            },
+        })
+    }
+
+    /// Whether the swarm's network passes the filters of a list: keys are AND-ed, the values of one
+    /// key OR-ed.
+    pub fn matches(&self, filters: &[FilterTerm]) -> bool {
+        let passes = |term: &FilterTerm| match term.key.as_str() {
+            "driver" => term.value == OVERLAY,
+            "scope" => term.value == "swarm",
+            "type" => term.value == "custom",
+            "name" => self.swarm.name().contains(&term.value),
+            "id" => self.swarm.id().contains(&term.value),
+            "dangling" => ["false", "0"].contains(&term.value.as_str()),
+            _ => false,
+        };
+        let mut keys: BTreeMap<&str, bool> = BTreeMap::new();
+        for term in filters {
+            *keys.entry(&term.key).or_default() |= passes(term);
+        }
+        keys.into_values().all(|passed| passed)
+    }
+
+    /// Fails with Swarm's error unless standalone containers may join the network.
+    pub fn check_attachable(&self, reference: &str) -> Result<(), ApiError> {
+        if self.swarm.spec.as_ref().is_some_and(|spec| spec.attachable) {
+            return Ok(());
+        }
+        Err(ApiError::new(
+            StatusCode::FORBIDDEN,
+            format!(
+                "Could not attach to network {reference}: rpc error: code = PermissionDenied \
+                 desc = network {} not manually attachable",
+                self.swarm.name()
+            ),
+        ))
+    }
+}
+
+/// Translator of the engine's events about local networks.
+pub(super) struct NetworkEvents {
+    engine: Engine,
+    /// The local networks, as of the last event about another one.
+    known: Vec<LocalNetwork>,
+}
+
+impl NetworkEvents {
+    pub fn new(engine: Engine) -> Self {
+        let known = Vec::new();
+        Self { engine, known }
+    }
+
+    /// Returns lines of events with the swarm's ids, names and driver for its networks.
+    pub async fn translate(&mut self, lines: Bytes) -> Bytes {
+        let mut translated = Vec::with_capacity(lines.len());
+        for line in lines.split_inclusive(|byte| *byte == b'\n') {
+            match self.event(line).await {
+                Some(event) => translated.extend(format!("{event}\n").bytes()),
+                None => translated.extend(line),
+            }
+        }
+        translated.into()
+    }
+
+    /// Translates one event; `None` if it is about something else.
+    async fn event(&mut self, line: &[u8]) -> Option<Value> {
+        let is_of_bridge = std::str::from_utf8(line)
+            .ok()?
+            .contains(r#""type":"bridge""#);
+        let mut event: Value = is_of_bridge.then(|| serde_json::from_slice(line).ok())??;
+        let id = event.pointer("/Actor/ID")?.as_str()?.to_owned();
+        if !self.known.iter().any(|local| local.id == id) {
+            self.known = LocalNetwork::all(&self.engine).await.ok()?;
+        }
+        let swarm = &self.known.iter().find(|local| local.id == id)?.swarm;
+        for (path, value) in [
+            ("/Actor/ID", swarm.id()),
+            ("/Actor/Attributes/name", swarm.name()),
+            ("/Actor/Attributes/type", OVERLAY),
+        ] {
+            *event.pointer_mut(path)? = value.into();
+        }
+        Some(event)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::term;
+
+    fn local(name: &str, labels: &Value, range: &str) -> Option<LocalNetwork> {
+        LocalNetwork::read(&json!({
+            "Id": "e1", "Name": name, "Labels": labels,
+            "IPAM": {"Config": [{"Subnet": "10.9.0.0/24", "IPRange": range}]},
+        }))
+    }
+
+    #[test]
+    fn the_engines_network_tells_whether_containers_may_join() {
+        let back = |label: &str, range| local("back", &json!({label: "n1"}), range);
+        assert_eq!(back("other", "10.9.0.1/32"), None);
+        let open = back(LABEL, "10.9.0.128/29").unwrap();
+        assert_eq!(open.check_attachable("back"), Ok(()));
+        let refused = back(LABEL, "10.9.0.1/32").unwrap().check_attachable("n1");
+        let message = refused.unwrap_err().message;
+        assert!(message.ends_with("network back not manually attachable"));
+    }
+
+    #[test]
+    fn the_swarms_network_is_read_from_labels_or_else_from_the_name() {
+        let swarm = |name, labels| local(name, &labels, "").unwrap().swarm;
+        let old = swarm("0.ingress", json!({LABEL: "n1"}));
+        assert_eq!((old.name(), old.is_ingress()), ("ingress", true));
+        let labels =
+            json!({LABEL: "n1", NETWORK_NAME_LABEL: "door", NETWORK_KIND_LABEL: "ingress"});
+        let new = swarm("0.door", labels);
+        assert_eq!(
+            (new.id(), new.name(), new.is_ingress()),
+            ("n1", "door", true)
+        );
+    }
+
+    #[test]
+    fn filters_see_the_swarms_network() {
+        let back = local("back", &json!({LABEL: "n1"}), "").unwrap();
+        assert!(back.matches(&[term("driver", "bridge"), term("driver", "overlay")]));
+        assert!(back.matches(&[term("name", "ac"), term("id", "n1")]));
+        assert!(!back.matches(&[term("name", "ac"), term("scope", "local")]));
+        assert!(!back.matches(&[term("id", "e1")]));
+    }
+}
