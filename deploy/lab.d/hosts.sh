@@ -4,11 +4,16 @@
 
 # --- Networks ---------------------------------------------------------------
 
+# The hosts' router and DNS server is the bridge itself. It has no route, so nothing gets past it.
+router=$subnet.254 router6=fd00:${subnet//./:}::254
+
 make_net() {
   ip netns add "$net"
   ip link add "$uplink" type veth peer name up0 netns "$net"
   ip -n "$net" -batch - <<TEXT
-link add br0 type bridge forward_delay 0
+link add br0 address 02:00:00:00:02:54 type bridge forward_delay 0
+addr add $router/24 dev br0
+addr add $router6/64 dev br0 nodad
 link set br0 up
 link set up0 master br0 up
 TEXT
@@ -17,6 +22,13 @@ addr add $subnet.1/24 dev $uplink
 addr add $(address6 -9)/64 dev $uplink nodad
 link set $uplink up
 TEXT
+  # Only a router that forwards answers "unreachable"; others drop packets silently.
+  nsenter "--net=/var/run/netns/$net" tee /proc/sys/net/ipv4/ip_forward \
+    /proc/sys/net/ipv6/conf/all/forwarding <<<1 >/dev/null
+  read -r -t "$boot_wait_s" _ < <(
+    exec setsid nsenter "--net=/var/run/netns/$net" "$here/lab.d/resolver" "$router" \
+      2>>"$dir/resolver.log" </dev/null 9>&-
+  ) || die "the lab's DNS server did not start: $(tail -n 3 "$dir/resolver.log")"
 }
 
 # make_host N ENGINE FOLDER
@@ -35,9 +47,10 @@ addr add $(address "$n")/24 dev eth0
 addr add $(address6 "$n")/64 dev eth0 nodad
 link set eth0 up
 link set lo up
-route add default via $subnet.1
-route add default via $(address6 -9)
+route add default via $router
+route add default via $router6
 TEXT
+  echo "nameserver $router" >"$dir/$n/resolv.conf"
   printf '%s\n' "$2" "$3" >"$dir/$n/host"
 }
 
@@ -50,7 +63,8 @@ boot() { # N: namespaces and the first process
   # Ends at once, with nothing read, when the host fails to boot.
   read -r -t "$boot_wait_s" pid < <(
     exec setsid nsenter "--net=/var/run/netns/$prefix$n" unshare -m -u -p --fork \
-      "$here/lab.d/first-process" "$prefix$n" "$dir/hosts" 2>>"$dir/$n/init.log" </dev/null 9>&-
+      "$here/lab.d/first-process" "$prefix$n" "$dir/hosts" "$dir/$n/resolv.conf" \
+      2>>"$dir/$n/init.log" </dev/null 9>&-
   ) || die "host $prefix$n did not boot: $(tail -n 3 "$dir/$n/init.log")"
   echo "$pid" >"$dir/$n/init.pid"
 }

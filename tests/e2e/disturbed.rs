@@ -125,8 +125,8 @@ fn tasks_talk_on_while_agents_and_engines_restart_and_nodes_swap_addresses() {
         lab.inside(host, &["sh", "-c", script]);
     }
     for (host, addr) in [(3, &fourth), (4, &third)] {
-        let gateway = lab.gateway();
-        let script = format!("ip addr add {addr}/24 dev eth0; ip route add default via {gateway}");
+        let router = format!("{}.254", addr.rsplit_once('.').unwrap().0);
+        let script = format!("ip addr add {addr}/24 dev eth0; ip route add default via {router}");
         lab.inside(host, &["sh", "-c", &script]);
     }
     eventually(
