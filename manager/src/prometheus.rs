@@ -279,6 +279,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_self_signed_certificate_is_its_own_authority() {
+        for (name, is_expired, is_known, expected) in [
+            ("127.0.0.1", false, true, "Ok(42.5)"),
+            ("127.0.0.1", false, false, "self-signed"),
+            ("prom.internal", false, true, "and not for 127.0.0.1"),
+            ("127.0.0.1", true, true, "expired at 2020-02-01T00:00:00Z"),
+        ] {
+            let (tls, own) = https::tests::self_signed(name, is_expired);
+            let (_, other) = https::tests::self_signed(name, false);
+            let (addr, _asked) = server(NUMBER, Some(tls)).await;
+            let server = Server {
+                authorities: Some(if is_known { own } else { other }),
+                ..open(&format!("https://{addr}"))
+            };
+            let answer = format!("{:?}", server.ask("up").await);
+            assert!(answer.contains(expected), "{answer}");
+        }
+    }
+
+    #[tokio::test]
     async fn a_wrong_certificate_is_said_by_name() {
         for (name, is_expired, is_known, why) in [
             ("127.0.0.1", false, false, "of an unknown authority"),

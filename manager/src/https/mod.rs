@@ -1,9 +1,12 @@
 //! Connects to HTTPS servers outside the swarm.
 
+mod pinned;
+
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring::default_provider;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
@@ -11,6 +14,8 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use skep_proto::host::{self, Stream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+
+use self::pinned::Pinned;
 
 /// Maximum age of the cached certificate authorities of the system.
 const SYSTEM_AGE_MAX: Duration = Duration::from_secs(3600);
@@ -39,14 +44,16 @@ pub async fn begin(
 
 fn own(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
+    let mut pinned = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem) {
         let certificate = certificate.map_err(|error| format!("has a broken CA file: {error}"))?;
+        pinned.push(certificate.clone());
         let added = roots.add(certificate);
         added.map_err(|error| format!("has a broken CA file: {error}"))?;
     }
     match roots.is_empty() {
         true => Err("has a CA file without a certificate in PEM".to_owned()),
-        false => config(roots),
+        false => config(roots, pinned),
     }
 }
 
@@ -67,16 +74,24 @@ fn system() -> Result<Arc<ClientConfig>, String> {
                 .to_owned(),
         );
     }
-    let config = config(roots)?;
+    let config = config(roots, Vec::new())?;
     *known = Some((Instant::now(), config.clone()));
     Ok(config)
 }
 
-fn config(roots: RootCertStore) -> Result<Arc<ClientConfig>, String> {
-    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+fn config(
+    roots: RootCertStore,
+    pinned: Vec<CertificateDer<'static>>,
+) -> Result<Arc<ClientConfig>, String> {
+    let provider = Arc::new(default_provider());
+    let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone())
+        .build()
+        .map_err(|error| format!("cannot be verified: {error}"))?;
+    let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| format!("cannot be verified: {error}"))?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Pinned { pinned, chains }))
         .with_no_client_auth();
     Ok(Arc::new(config))
 }
@@ -113,6 +128,10 @@ fn refused(error: &io::Error) -> String {
                 date(*not_before)
             )
         }
+        // rustls has no variant for this error of webpki.
+        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
+            "has a self-signed or CA certificate; ca=CONFIG has to hold that very one".to_owned()
+        }
         why => format!("has a certificate that is not accepted: {why}"),
     }
 }
@@ -148,6 +167,22 @@ pub mod tests {
         }
         let issuer = Issuer::new(authority, authority_key);
         let certificate = params.signed_by(&key, &issuer).unwrap();
+        (serving(&certificate, &key), root.pem().into_bytes())
+    }
+
+    /// Like [`acceptor`], with a certificate that is its own authority, as `openssl req -x509` makes it.
+    pub fn self_signed(name: &str, is_expired: bool) -> (TlsAcceptor, Vec<u8>) {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        if is_expired {
+            params.not_after = rcgen::date_time_ymd(2020, 2, 1);
+        }
+        let certificate = params.self_signed(&key).unwrap();
+        (serving(&certificate, &key), certificate.pem().into_bytes())
+    }
+
+    fn serving(certificate: &rcgen::Certificate, key: &KeyPair) -> TlsAcceptor {
         let key = rustls_pki_types::PrivatePkcs8KeyDer::from(key.serialize_der());
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
@@ -155,6 +190,6 @@ pub mod tests {
             .with_no_client_auth()
             .with_single_cert(vec![certificate.der().clone()], key.into())
             .unwrap();
-        (Arc::new(config).into(), root.pem().into_bytes())
+        Arc::new(config).into()
     }
 }
