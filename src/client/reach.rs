@@ -55,6 +55,21 @@ impl Client {
         .await
     }
 
+    /// Opens a stream into a standalone container of a node, for network checks.
+    pub(crate) async fn reach_standalone(
+        &self,
+        node: &str,
+        container: &str,
+        what: What,
+    ) -> Result<ContainerStream> {
+        self.open(Reach {
+            node: node.to_owned(),
+            reference: container.to_owned(),
+            what: Some(what),
+        })
+        .await
+    }
+
     /// Opens a stream to the volumes or the engine of a node.
     pub async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream> {
         self.open(Reach {

@@ -83,6 +83,9 @@ pub async fn run(args: Args) -> Result<()> {
         data_dir = %settings.data_dir.display(),
         "skep daemon started"
     );
+    tokio::spawn(skep_worker::check_host(
+        settings.engine_socket.to_string_lossy().into_owned(),
+    ));
     tokio::spawn(trim::unused_code(shutdown.clone()));
     host.resume().await;
 

@@ -54,6 +54,59 @@ fn containers_are_found_by_name_from_every_host() {
 }
 
 #[test]
+fn standalone_containers_resolve_names_whatever_the_engine_forwards() {
+    let Some(lab) = Lab::swarm(1, 1) else { return };
+    // No engine forwards queries to such a resolver through the container's network.
+    let resolver = "printf 'nameserver 127.0.0.53\\noptions ndots:2\\n' >/etc/resolv.conf";
+    lab.inside(1, &["sh", "-c", resolver]);
+    lab.ok(1, &["network", "create", "--attachable", "back"]);
+    lab.create("web", 1, &["--network", "name=back,alias=db"]);
+    lab.until_running(1, "web", 1);
+    lab.docker(1, &["network", "create", "project"]);
+    let db = lab.by_hand(1, "db", &["--network", "project"]);
+    let app = lab.by_hand(1, "app", &["--network", "back"]);
+    let web = lab.until_resolved(&app, "web", 1);
+    assert_eq!(lab.resolved(&app, "db"), web);
+    assert_eq!(lab.resolved(&db, "web"), BTreeSet::new());
+
+    // Its own project's names come first, and need no daemon.
+    let local = lab.resolved(&db, "db");
+    assert!(local.len() == 1 && local != web, "{local:?}");
+    let until_local = || {
+        eventually(CONVERGE, "db is the project's", || {
+            let found = lab.resolved(&app, "db");
+            (found == local).then_some(()).ok_or(format!("{found:?}"))
+        });
+    };
+    lab.docker(1, &["network", "connect", "project", "app"]);
+    until_local();
+    lab.run(&["kill-daemon", "1"]);
+    until_local();
+    lab.run(&["start-daemon", "1"]);
+    assert_eq!(lab.until_resolved(&app, "web", 1), web);
+    eventually(CONVERGE, "the path is open", || {
+        let said = lab.skep(1, &["network", "path", "app", "web:80"]);
+        (said.code == 0).then_some(()).ok_or(said.to_string())
+    });
+
+    let pid = lab.docker(1, &["inspect", "--format", "{{.State.Pid}}", "app"]);
+    let closed = "add table ip closed
+        add chain ip closed out { type filter hook output priority -200; }
+        add rule ip closed out udp dport 53 drop";
+    lab.inside(1, &["nsenter", "-n", "-t", pid.trim(), "nft", closed]);
+    let fault = "container app cannot resolve";
+    eventually(CONVERGE, "the check names the container", || {
+        let said = lab.skep(1, &["network", "check"]);
+        said.out
+            .contains(fault)
+            .then_some(())
+            .ok_or(said.to_string())
+    });
+    let path = lab.skep(1, &["network", "path", "app", "web"]);
+    path.expect_refusal(1, &[fault]);
+}
+
+#[test]
 fn networks_take_containers_and_addresses_that_people_choose() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     dockers_client_at_the_daemon_joins_containers_and_says_where_nobody_may(&lab);

@@ -182,6 +182,11 @@ fn a_missing_source_is_told_with_its_node_and_the_swarms_log_driver_is_used(lab:
         }
     });
     lab.ok(1, &["service", "rm", "missing"]);
+    lab.create("rotated", 1, &[]);
+    let container = lab.until_containers(&[1], "rotated", 1).remove(0);
+    let format = "{{.HostConfig.LogConfig.Config}}";
+    let made = lab.docker(1, &["inspect", "--format", format, &container.id]);
+    assert_eq!(made.trim(), "map[max-file:5 max-size:20m]");
     let set = [
         "swarm",
         "update",

@@ -194,3 +194,27 @@ fn a_secret_is_in_its_container_and_on_no_workers_disk() {
     assert_eq!(lab.ok(1, &["secret", "ls", "-q"]), "");
     assert_eq!(on_disk(&lab, 2, SECOND), "");
 }
+
+#[test]
+fn an_engine_with_remapped_users_and_log_limits_of_its_own_runs_tasks_with_secrets() {
+    let Some(lab) = Lab::swarm(1, 1) else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let ranges = b"nobody:500000:65536\nnogroup:600000:65536\n";
+    let ranges = write(folder.path(), "ranges", ranges);
+    for file in ["/etc/subuid", "/etc/subgid"] {
+        lab.inside(1, &["mount", "--bind", &ranges, file]);
+    }
+    lab.restart_engine_with(1, "--userns-remap nobody:nogroup --log-opt max-size=3m");
+    lab.run(&["image", "--build-web", IMAGE]);
+    let secret = write(folder.path(), "key", FIRST.as_bytes());
+    lab.ok(1, &["secret", "create", "key", &secret]);
+    let mounted = "source=key,uid=7,gid=8,mode=0400";
+    lab.create("web", 1, &["--secret", mounted]);
+    let web = &lab.until_containers(&[1], "web", 1)[0];
+    let look = "busybox stat -c %u:%g /run/secrets/key; cat /run/secrets/key";
+    let seen = lab.docker(1, &["exec", "--user", "7", &web.id, "sh", "-c", look]);
+    assert_eq!(seen, format!("7:8\n{FIRST}"));
+    let format = "{{.HostConfig.LogConfig.Config}}";
+    let log = lab.docker(1, &["inspect", "--format", format, &web.id]);
+    assert_eq!(log.trim(), "map[max-size:3m]");
+}

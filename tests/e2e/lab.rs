@@ -256,6 +256,14 @@ impl Lab {
         Said::of(command).expect_ok("a daemon with another clock");
     }
 
+    /// Restarts the engine of `host` with other flags.
+    pub fn restart_engine_with(&self, host: usize, flags: &str) {
+        self.run(&["stop-engine", &host.to_string()]);
+        let mut command = self.command(&["start-engine", &host.to_string()]);
+        command.env("SKEP_LAB_ENGINE_FLAGS", flags);
+        Said::of(command).expect_ok("an engine with other flags");
+    }
+
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(script());
         command.args(args).env("SKEP_BIN", skep_binary());

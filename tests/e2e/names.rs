@@ -52,6 +52,7 @@ fn names_lead_to_services_of_networks_and_stacks() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     services_find_each_other_by_name_and_only_on_their_networks(&lab);
     a_stack_brings_its_networks_along_and_takes_them_away(&lab);
+    plain_names_resolve_with_ndots(&lab);
 }
 
 fn services_find_each_other_by_name_and_only_on_their_networks(lab: &Lab) {
@@ -144,4 +145,25 @@ networks:
     assert_eq!(again.code, 0, "{again}");
     lab.ok(1, &["stack", "rm", "shop"]);
     assert_eq!(networks(), "ingress\nshared\n");
+}
+
+fn plain_names_resolve_with_ndots(lab: &Lab) {
+    lab.ok(1, &["network", "create", "dots"]);
+    let second = format!("node.hostname=={}", lab.name(2));
+    let there = ["--network", "dots", "--constraint", &second];
+    let own = ["--dns-option", "ndots:1", "--dns-search", "own.test"];
+    let of_host = "printf 'search host.test\\noptions ndots:5\\n' >>/etc/resolv.conf";
+    lab.inside(2, &["sh", "-c", of_host]);
+    lab.create("own", 1, &[&there[..], &own].concat());
+    lab.create("inherited", 1, &there);
+    for (service, settings) in [
+        ("own", "search own.test\noptions ndots:1\n"),
+        ("inherited", "search host.test\noptions ndots:5\n"),
+    ] {
+        let container = &lab.until_containers(&[2], service, 1)[0];
+        // Resolvers ask this after the search domains; busybox's nslookup has to be told to.
+        lab.until_resolved(container, "own.", 1);
+        let file = lab.docker(2, &["exec", &container.id, "cat", "/etc/resolv.conf"]);
+        assert!(file.ends_with(settings), "{file}");
+    }
 }

@@ -66,10 +66,38 @@ fn a_way_between_tasks_is_walked_to_where_it_breaks() {
     lab.until_broken("far", &["no common network", "--network-add"]);
     lab.until_broken("nobody", &["no service"]);
 
+    a_published_port_is_reached_at_the_own_hosts_address(&lab, &first);
+
     // Drops large packets, as on a path with a smaller MTU.
     let small = "add table ip small
         add chain ip small in { type filter hook input priority -10; }
         add rule ip small in udp dport 4789 udp length > 1000 drop";
     lab.inside(2, &["nft", small]);
     lab.until_broken("db", &["1450 bytes do not pass"]);
+}
+
+/// `place` is the constraint of the first host.
+fn a_published_port_is_reached_at_the_own_hosts_address(lab: &Lab, place: &str) {
+    lab.create("front", 1, &["--constraint", place, "--publish", "8133:80"]);
+    // Without networks, a task is on the engine's default bridge.
+    lab.create("plain", 1, &["--constraint", place]);
+    let port = format!("{}:8133", lab.ip(1));
+    let until = |code: i32, words: &str| {
+        eventually(CONVERGE, words, || {
+            let said = lab.skep(1, &["network", "path", "plain", &port]);
+            let is_said = said.code == code && said.to_string().contains(words);
+            is_said.then_some(()).ok_or(said.to_string())
+        });
+    };
+    until(0, "published by front");
+    let closed = ["FORWARD", "-o", "docker0", "-j", "DROP"];
+    lab.inside(1, &[&["iptables", "-I"][..], &closed].concat());
+    // Makes the daemon compare everything at once.
+    lab.inside(1, &["nft", "flush chain ip skep forget"]);
+    until(1, "-A FORWARD -o docker0 -j DROP");
+    let check = lab.skep(1, &["network", "check"]);
+    assert!(check.out.contains("containers on docker0"), "{check}");
+    lab.inside(1, &[&["iptables", "-D"][..], &closed].concat());
+    lab.inside(1, &["nft", "flush chain ip skep forget"]);
+    lab.until_networks_are_well(1);
 }

@@ -17,6 +17,7 @@
 //! - `reach`: access to containers from elsewhere in the swarm, such as exec, attach and copy.
 //! - `volumes`: volumes of this host, read and written as streams.
 //! - `remnants`: removes containers that this host left behind as an earlier node.
+//! - `requirements`: detects a rootless engine and an outdated `nft`.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
@@ -43,6 +44,7 @@ mod measure;
 mod names;
 mod reach;
 mod remnants;
+mod requirements;
 mod session;
 mod store;
 mod task;
@@ -55,4 +57,5 @@ pub use describe::without_engine;
 pub use generic::declared as declared_resources;
 pub use hostname::called as hostname;
 pub use measure::{Loads, Named};
+pub use requirements::check_host;
 pub use worker::Worker;

@@ -101,6 +101,7 @@ impl Worker {
             networks.report(),
             networks.nameservers.clone(),
             networks.unanswered.clone(),
+            networks.containers.clone(),
         );
         let mut worker = Self::start_with(
             config,

@@ -82,7 +82,7 @@ impl Memory {
     pub fn write(
         &self,
         task_id: &str,
-        n: usize,
+        name: &str,
         reference: &FileReference,
         data: &[u8],
     ) -> io::Result<PathBuf> {
@@ -91,7 +91,7 @@ impl Memory {
             .recursive(true)
             .mode(0o700)
             .create(&folder)?;
-        let path = folder.join(n.to_string());
+        let path = folder.join(name);
         absent(fs::remove_file(&path))?;
         let mut file: File = OpenOptions::new()
             .write(true)

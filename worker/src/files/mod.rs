@@ -17,6 +17,11 @@ use self::memory::Memory;
 use crate::runtime::template::Context;
 use crate::runtime::{FileMount, Owner, Result, RuntimeError};
 
+/// Path of the resolver's configuration, on hosts and in containers.
+pub const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// Name of a task's own copy among its files. Secrets and configs have numbers.
+pub const RESOLV_CONF_NAME: &str = "resolv.conf";
+
 /// All secrets and configs of this worker.
 #[derive(Debug)]
 pub struct Files {
@@ -103,22 +108,10 @@ impl Files {
             architecture: &self.architecture,
         };
         let ready = contents::fill_in(context, &wanted, contents)?;
-        let unusable = |error: std::io::Error| {
-            RuntimeError::Refused(format!(
-                "secrets and configs cannot be kept in memory at {}: {error}",
-                self.memory.folder().display()
-            ))
-        };
-        self.memory.open().map_err(unusable)?;
-        self.lock().placed.insert(assignment.task_id.clone());
         let mut mounts = Vec::new();
         for (n, ((kind, reference), data)) in wanted.into_iter().zip(ready).enumerate() {
-            let source = self
-                .memory
-                .write(&assignment.task_id, n, reference, &data)
-                .map_err(unusable)?;
             mounts.push(FileMount {
-                source: source.display().to_string(),
+                source: self.write(&assignment.task_id, &n.to_string(), reference, &data)?,
                 target: match kind {
                     Kind::Secret => reference.secret_path(),
                     _ => reference.config_path(),
@@ -126,6 +119,38 @@ impl Files {
             });
         }
         Ok(mounts)
+    }
+
+    /// Writes a task's own resolv.conf; returns where to mount it. Idempotent.
+    pub fn place_resolv_conf(&self, task_id: &str, text: &str) -> Result<FileMount> {
+        let reference = FileReference {
+            mode: 0o644,
+            ..FileReference::default()
+        };
+        Ok(FileMount {
+            source: self.write(task_id, RESOLV_CONF_NAME, &reference, text.as_bytes())?,
+            target: RESOLV_CONF.to_owned(),
+        })
+    }
+
+    /// Writes one file of a task, and returns its path.
+    fn write(
+        &self,
+        task_id: &str,
+        name: &str,
+        reference: &FileReference,
+        data: &[u8],
+    ) -> Result<String> {
+        let unusable = |error: std::io::Error| {
+            RuntimeError::Refused(format!(
+                "secrets and configs cannot be kept in memory at {}: {error}",
+                self.memory.folder().display()
+            ))
+        };
+        self.memory.open().map_err(unusable)?;
+        self.lock().placed.insert(task_id.to_owned());
+        let path = self.memory.write(task_id, name, reference, data);
+        Ok(path.map_err(unusable)?.display().to_string())
     }
 
     /// Removes the secrets and configs of a task that has ended.

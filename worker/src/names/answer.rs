@@ -18,6 +18,9 @@ const PLAIN_BYTES_MAX: u16 = 512;
 /// Maximum UDP answer for any client, in bytes.
 const UDP_BYTES_MAX: u16 = 4096;
 
+/// Name that always resolves, for testing whether a container's queries arrive. No service can have it.
+pub const PROBE: &str = "_skep";
+
 /// Result of a DNS query.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Reply {
@@ -109,10 +112,10 @@ fn find(book: &Book, asker: Asker<'_>, asked: &Question<'_>) -> Option<Found> {
     if asked.qclass != QCLASS::CLASS(CLASS::IN) {
         return None;
     }
-    let labels = asked.qname.as_bytes();
-    let labels: Vec<String> = labels
-        .map(|label| String::from_utf8_lossy(label).to_lowercase())
-        .collect();
+    let labels = labels(asked);
+    if labels == [PROBE] {
+        return Some(Found::Addrs(vec![asker.addr]));
+    }
     if asked.qtype == QTYPE::TYPE(TYPE::PTR)
         && let Some(addr) = pointed(&labels)
     {
@@ -122,6 +125,19 @@ fn find(book: &Book, asker: Asker<'_>, asked: &Question<'_>) -> Option<Found> {
         });
     }
     book.find(asker, &labels.join(".")).map(Found::Addrs)
+}
+
+fn labels(asked: &Question<'_>) -> Vec<String> {
+    let labels = asked.qname.as_bytes();
+    labels
+        .map(|label| String::from_utf8_lossy(label).to_lowercase())
+        .collect()
+}
+
+/// Returns the name that a query asks for, in lower case.
+pub fn asked_name(question: &[u8]) -> Option<String> {
+    let request = Packet::parse(question).ok()?;
+    Some(labels(request.questions.first()?).join("."))
 }
 
 /// Parses the address of a reverse lookup: "4.3.2.1.in-addr.arpa".

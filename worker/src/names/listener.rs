@@ -28,7 +28,7 @@ const UDP_BYTES_MAX: usize = 4096;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Longest wait for a new container to appear in the network tables; its resolver retries after 5
 /// s.
-const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(3);
+pub const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum UDP queries of a listener that wait for their answers. More are dropped, and clients repeat
 /// them.
 const WAITING_MAX: usize = 4_096;
@@ -39,8 +39,23 @@ const TCP: &str = "TCP";
 #[derive(Debug)]
 pub struct Listener(#[expect(dead_code, reason = "its end is theirs")] JoinSet<()>);
 
+/// Answers the queries that arrive at a socket.
+pub trait Resolver: Send + Sync + 'static {
+    /// Answers a UDP query without waiting; [`Reply::Forward`] leaves it to [`Self::answer`].
+    fn at_once(&self, from: IpAddr, question: &[u8]) -> Reply;
+
+    /// Answers a query, waiting as long as necessary; `None`: there is nothing to send.
+    fn answer(
+        &self,
+        from: IpAddr,
+        question: &[u8],
+        is_udp: bool,
+    ) -> impl Future<Output = Option<Vec<u8>>> + Send;
+}
+
+/// Answers the queries of one network's containers.
 #[derive(Debug)]
-struct Desk {
+pub(super) struct Desk {
     network: String,
     shared: Arc<Shared>,
 }
@@ -53,14 +68,14 @@ impl Listener {
         shared: Arc<Shared>,
         faults: watch::Sender<Faults>,
     ) -> Self {
-        let desk = Arc::new(Desk { network, shared });
+        let desk = Arc::new(Desk::new(network, shared));
         let mut both = JoinSet::new();
         both.spawn({
             let (desk, faults) = (desk.clone(), faults.clone());
             async move {
                 let socket = bound((addr, UDP), &faults).await;
                 match UdpSocket::from_std(socket.into()) {
-                    Ok(socket) => desk.answer_udp(Arc::new(socket)).await,
+                    Ok(socket) => serve_udp(desk, Arc::new(socket)).await,
                     Err(error) => say(&faults, (addr, UDP), Some(&error)),
                 }
             }
@@ -68,7 +83,7 @@ impl Listener {
         both.spawn(async move {
             let socket = bound((addr, TCP), &faults).await;
             match TcpListener::from_std(socket.into()) {
-                Ok(listener) => desk.answer_tcp(listener).await,
+                Ok(listener) => serve_tcp(desk, listener).await,
                 Err(error) => say(&faults, (addr, TCP), Some(&error)),
             }
         });
@@ -76,81 +91,100 @@ impl Listener {
     }
 }
 
+/// Answers UDP queries until it is aborted.
+pub async fn serve_udp(resolver: Arc<impl Resolver>, socket: Arc<UdpSocket>) {
+    let mut buffer = vec![0; UDP_BYTES_MAX];
+    let mut forwarded = JoinSet::new();
+    loop {
+        while forwarded.try_join_next().is_some() {}
+        let (length, from) = match socket.recv_from(&mut buffer).await {
+            Ok(received) => received,
+            Err(error) => {
+                tracing::debug!(%error, "cannot receive a DNS query");
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+        };
+        let question = buffer.get(..length).unwrap_or_default();
+        match resolver.at_once(from.ip(), question) {
+            Reply::Answer(answer) => {
+                let _ = socket.send_to(&answer, from).await;
+            }
+            Reply::Forward if forwarded.len() >= WAITING_MAX => {}
+            // Forwarding may take long, so it must not block other queries.
+            Reply::Forward => {
+                let (resolver, socket) = (resolver.clone(), socket.clone());
+                let question = question.to_vec();
+                forwarded.spawn(async move {
+                    if let Some(answer) = resolver.answer(from.ip(), &question, true).await {
+                        let _ = socket.send_to(&answer, from).await;
+                    }
+                });
+            }
+            Reply::Nothing => {}
+        }
+    }
+}
+
+/// Answers TCP connections until it is aborted.
+pub async fn serve_tcp(resolver: Arc<impl Resolver>, listener: TcpListener) {
+    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut connections = JoinSet::new();
+    loop {
+        while connections.try_join_next().is_some() {}
+        let Ok(permit) = room.clone().acquire_owned().await else {
+            return;
+        };
+        let (stream, from) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::debug!(%error, "cannot accept a DNS connection");
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+        };
+        let resolver = resolver.clone();
+        connections.spawn(async move {
+            converse(&*resolver, stream, from.ip()).await;
+            drop(permit);
+        });
+    }
+}
+
+/// Answers the queries of one TCP connection in order, until the client closes it.
+async fn converse(resolver: &impl Resolver, mut stream: TcpStream, from: IpAddr) {
+    while let Ok(Ok(question)) = tokio::time::timeout(IDLE, read_message(&mut stream)).await {
+        let Some(answer) = resolver.answer(from, &question, false).await else {
+            return;
+        };
+        let sent = tokio::time::timeout(IDLE, write_message(&mut stream, &answer)).await;
+        if !matches!(sent, Ok(Ok(()))) {
+            return;
+        }
+    }
+}
+
+impl Resolver for Desk {
+    fn at_once(&self, from: IpAddr, question: &[u8]) -> Reply {
+        match self.is_new(from) {
+            true => Reply::Forward,
+            false => self.reply(from, question, true),
+        }
+    }
+
+    async fn answer(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
+        self.introduced(from).await;
+        match self.reply(from, question, is_udp) {
+            Reply::Answer(answer) => Some(answer),
+            Reply::Forward => self.forward(from, question, is_udp).await,
+            Reply::Nothing => None,
+        }
+    }
+}
+
 impl Desk {
-    async fn answer_udp(self: Arc<Self>, socket: Arc<UdpSocket>) {
-        let mut buffer = vec![0; UDP_BYTES_MAX];
-        let mut forwarded = JoinSet::new();
-        loop {
-            while forwarded.try_join_next().is_some() {}
-            let (length, from) = match socket.recv_from(&mut buffer).await {
-                Ok(received) => received,
-                Err(error) => {
-                    tracing::debug!(%error, "cannot receive a DNS query");
-                    tokio::time::sleep(PAUSE).await;
-                    continue;
-                }
-            };
-            let question = buffer.get(..length).unwrap_or_default();
-            let is_new = self.is_new(from.ip());
-            let reply = match is_new {
-                true => Reply::Forward,
-                false => self.reply(from.ip(), question, true),
-            };
-            match reply {
-                Reply::Answer(answer) => {
-                    let _ = socket.send_to(&answer, from).await;
-                }
-                Reply::Forward if forwarded.len() >= WAITING_MAX => {}
-                // Forwarding may take long, so it must not block other queries.
-                Reply::Forward => {
-                    let (desk, socket) = (self.clone(), socket.clone());
-                    let question = question.to_vec();
-                    forwarded.spawn(async move {
-                        if let Some(answer) = desk.answer(from.ip(), &question, true).await {
-                            let _ = socket.send_to(&answer, from).await;
-                        }
-                    });
-                }
-                Reply::Nothing => {}
-            }
-        }
-    }
-
-    async fn answer_tcp(self: Arc<Self>, listener: TcpListener) {
-        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let mut connections = JoinSet::new();
-        loop {
-            while connections.try_join_next().is_some() {}
-            let Ok(permit) = room.clone().acquire_owned().await else {
-                return;
-            };
-            let (stream, from) = match listener.accept().await {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::debug!(%error, "cannot accept a DNS connection");
-                    tokio::time::sleep(PAUSE).await;
-                    continue;
-                }
-            };
-            let desk = self.clone();
-            connections.spawn(async move {
-                desk.converse(stream, from.ip()).await;
-                drop(permit);
-            });
-        }
-    }
-
-    /// Answers the queries of one TCP connection in order, until the client closes it.
-    async fn converse(&self, mut stream: TcpStream, from: IpAddr) {
-        while let Ok(Ok(question)) = tokio::time::timeout(IDLE, read_message(&mut stream)).await {
-            let Some(answer) = self.answer(from, &question, false).await else {
-                return;
-            };
-            let sent = tokio::time::timeout(IDLE, write_message(&mut stream, &answer)).await;
-            if !matches!(sent, Ok(Ok(()))) {
-                return;
-            }
-        }
+    pub fn new(network: String, shared: Arc<Shared>) -> Self {
+        Self { network, shared }
     }
 
     fn asker(&self, addr: IpAddr) -> Asker<'_> {
@@ -165,23 +199,13 @@ impl Desk {
         book.unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn reply(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Reply {
+    pub fn reply(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Reply {
         reply(&self.book(), self.asker(from), question, is_udp)
-    }
-
-    /// Answers a query, waiting as long as necessary; `None` if the message is no query.
-    async fn answer(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
-        self.introduced(from).await;
-        match self.reply(from, question, is_udp) {
-            Reply::Answer(answer) => Some(answer),
-            Reply::Forward => self.forward(from, question, is_udp).await,
-            Reply::Nothing => None,
-        }
     }
 
     /// Waits until the network tables list the client and the kernel has the routes for the answer,
     /// because a container that has just started may take a first NXDOMAIN as final.
-    async fn introduced(&self, from: IpAddr) {
+    pub async fn introduced(&self, from: IpAddr) {
         if !self.is_new(from) {
             return;
         }

@@ -6,6 +6,7 @@
 //! - `upstream`: forwards queries to the resolvers of this host, or to those that a task names
 //!   (`nameservers`).
 //! - `listener`: sockets of one gateway address.
+//! - `relay`: sockets inside containers whose queries the engine would not forward.
 //!
 //! Nothing is cached: every answer reflects the current tables.
 
@@ -13,6 +14,7 @@ pub(crate) mod answer;
 pub(crate) mod book;
 mod listener;
 mod nameservers;
+pub(crate) mod relay;
 mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,13 +27,13 @@ use tokio::sync::watch;
 use self::book::Book;
 use self::listener::Listener;
 pub use self::nameservers::Nameservers;
+use self::relay::Containers;
 use self::upstream::Upstream;
+use crate::files::RESOLV_CONF;
 use crate::network::tables::Tables;
 
 /// Port of the DNS servers.
 const PORT: u16 = 53;
-/// File that lists this host's DNS resolvers.
-const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// State shared by all DNS listeners.
 #[derive(Debug)]
@@ -55,18 +57,20 @@ pub async fn run(
     report: watch::Receiver<NetworkReport>,
     nameservers: Arc<Nameservers>,
     faults: watch::Sender<Faults>,
+    containers: Arc<Containers>,
 ) {
     let beyond = (Upstream::new(RESOLV_CONF.into()), nameservers);
-    serve((tables, report), beyond, faults, PORT).await;
+    serve((tables, report), beyond, faults, containers, PORT).await;
 }
 
 /// Error messages by the address and protocol that they concern.
 pub type Faults = BTreeMap<(SocketAddr, &'static str), String>;
 
 async fn serve(
-    (mut tables, report): (watch::Receiver<Tables>, watch::Receiver<NetworkReport>),
+    (tables, report): (watch::Receiver<Tables>, watch::Receiver<NetworkReport>),
     (upstream, nameservers): (Upstream, Arc<Nameservers>),
     faults: watch::Sender<Faults>,
+    containers: Arc<Containers>,
     port: u16,
 ) {
     let shared = Arc::new(Shared {
@@ -77,6 +81,18 @@ async fn serve(
         upstream,
         nameservers,
     });
+    tokio::select! {
+        () = relay::serve(shared.clone(), containers) => {}
+        () = serve_gateways(shared, tables, faults, port) => {}
+    }
+}
+
+async fn serve_gateways(
+    shared: Arc<Shared>,
+    mut tables: watch::Receiver<Tables>,
+    faults: watch::Sender<Faults>,
+    port: u16,
+) {
     let mut listeners: BTreeMap<(String, SocketAddr), Listener> = BTreeMap::new();
     loop {
         let now = tables.borrow_and_update().clone();

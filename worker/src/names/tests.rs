@@ -128,7 +128,7 @@ impl Host {
             ..NetworkReport::default()
         };
         let told = (held.watch(), watch::channel(settled).1);
-        tasks.spawn(serve(told, beyond, sender, gateway.port()));
+        tasks.spawn(serve(told, beyond, sender, Arc::default(), gateway.port()));
         let host = Self {
             held,
             gateway,

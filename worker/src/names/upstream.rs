@@ -138,7 +138,15 @@ async fn by_udp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>>
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (std::net::Ipv6Addr::UNSPECIFIED, 0).into(),
     };
-    let socket = UdpSocket::bind(any).await?;
+    exchange_udp(&UdpSocket::bind(any).await?, server, question).await
+}
+
+/// Sends a query from `socket`, and waits for its answer.
+pub async fn exchange_udp(
+    socket: &UdpSocket,
+    server: SocketAddr,
+    question: &[u8],
+) -> std::io::Result<Vec<u8>> {
     socket.connect(server).await?;
     let number: [u8; 2] = rand::random();
     socket.send(&numbered(question, number)).await?;

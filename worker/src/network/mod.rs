@@ -40,9 +40,12 @@ pub use kernel::own_addrs::{addresses as own_addresses, is_of_engine};
 pub use reconciler::{follow, leave};
 pub use wireguard::Keys;
 
+pub(crate) use self::kernel::{namespace, run};
+
 use self::kernel::ipv6;
 use self::plan::{family, items};
 use self::tables::{Held, Tables};
+use crate::names::relay::Containers;
 use crate::names::{Faults, Nameservers};
 use crate::store::Journal;
 
@@ -61,6 +64,10 @@ pub struct Networks {
     pub nameservers: Arc<Nameservers>,
     /// Containers on swarm networks that are not tasks; `None` until the engine was queried.
     attached: watch::Sender<Option<AttachedContainers>>,
+    /// Containers that may need a DNS relay, and the failures of their relays.
+    pub(crate) containers: Arc<Containers>,
+    /// Why the engine cannot be on the swarm's networks.
+    engine_fault: watch::Sender<Option<String>>,
     /// Failures of the networks' DNS servers.
     pub unanswered: watch::Sender<Faults>,
     /// Reasons why the engine could not create networks, by network id.
@@ -90,6 +97,8 @@ impl Networks {
             report: watch::Sender::default(),
             nameservers: Arc::default(),
             attached: watch::Sender::default(),
+            containers: Arc::default(),
+            engine_fault: watch::Sender::default(),
             unanswered: watch::Sender::default(),
             unmade: watch::Sender::default(),
             unheard: watch::Sender::default(),

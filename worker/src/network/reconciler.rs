@@ -17,12 +17,14 @@ use crate::network::kernel::firewall;
 use crate::network::kernel::ipv6;
 use crate::network::kernel::notifications::Notices;
 use crate::network::kernel::{self, Found};
+use crate::network::plan::items::bridge_of;
 use crate::network::plan::routes::TUNNEL;
 use crate::network::plan::{KernelState, Marks, Planner};
 use crate::network::probes;
 use crate::network::proxy_protocol;
 use crate::network::tables::Tables;
 use crate::network::wireguard;
+use crate::requirements::outdated_nft;
 
 /// Interval between full reconciliations when no notification arrives.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,6 +41,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before stale connections are deleted. Batches changes, as each pass reads the whole
 /// connection tracking table.
 const FORGET_DELAY: Duration = Duration::from_millis(500);
+/// Maximum containers with DNS faults in a report.
+const CONTAINER_FAULTS_MAX: usize = 16;
 /// Warning when stale connections remain.
 const UNFORGOTTEN: &str = "cannot delete stale tracked connections: clients that keep their port may \
                            not reach services that have changed";
@@ -51,7 +55,8 @@ pub async fn follow(networks: Arc<Networks>, bridges: Arc<Bridges>) {
         proxy_protocol::keep(networks.clone()),
         hold::keep(networks.clone()),
         bridges.keep_clean(),
-        bridges.follow_containers()
+        bridges.follow_containers(),
+        bridges.anticipate_starts()
     );
 }
 
@@ -63,6 +68,8 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
         applied: Tables::default(),
         stale: Stale::default(),
         faults: Vec::new(),
+        outdated_nft: outdated_nft().await.unwrap_or_default(),
+        hairpin_fault: None,
         repaired: 0,
         is_untidy: false,
         is_in_use: false,
@@ -75,6 +82,8 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
     let mut unheard = networks.unheard.subscribe();
     let mut unanswered = networks.unanswered.subscribe();
     let mut unmade = networks.unmade.subscribe();
+    let mut unresolved = networks.containers.faults.subscribe();
+    let mut engine_fault = networks.engine_fault.subscribe();
     let mut forget_at = None;
     loop {
         let forget = async {
@@ -101,15 +110,15 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
                 look_at = look_at.min(soon(looked_at));
                 continue;
             }
-            Ok(()) = unheard.changed() => {
-                keeper.say();
-                continue;
-            }
-            Ok(()) = unanswered.changed() => {
-                keeper.say();
-                continue;
-            }
-            Ok(()) = unmade.changed() => {
+            _ = async {
+                tokio::select! {
+                    changed = unheard.changed() => changed,
+                    changed = unanswered.changed() => changed,
+                    changed = unmade.changed() => changed,
+                    changed = unresolved.changed() => changed,
+                    changed = engine_fault.changed() => changed,
+                }
+            } => {
                 keeper.say();
                 continue;
             }
@@ -194,6 +203,9 @@ struct Keeper {
     stale: Stale,
     /// Reasons why parts of the network tables could not be applied.
     faults: Vec<String>,
+    outdated_nft: Option<String>,
+    /// Why containers on the engine's own bridges cannot reach this host's published ports.
+    hairpin_fault: Option<String>,
     repaired: usize,
     /// Whether the last incremental change may have left entries of hosts that no task needs.
     is_untidy: bool,
@@ -205,6 +217,9 @@ impl Keeper {
     /// Applies the network tables `now` to the kernel, incrementally where possible; `false` when
     /// that failed.
     async fn step(&mut self, now: &Tables, is_look: bool) -> bool {
+        if is_look && self.outdated_nft.is_some() {
+            self.outdated_nft = outdated_nft().await.unwrap_or_default();
+        }
         let here = self.planner.here(now);
         let is_other = self.wireguard.follow(now, &here, is_look).await;
         self.planner.seals = self.wireguard.is_up();
@@ -249,14 +264,21 @@ impl Keeper {
 
     /// Publishes this host's report if it has changed.
     fn say(&self) {
-        let mut faults = self.faults.clone();
+        // Causes come first, because a task's error quotes the first fault.
+        let mut faults = Vec::from_iter(self.outdated_nft.clone());
+        faults.extend(self.networks.engine_fault.borrow().clone());
+        faults.extend(self.faults.iter().cloned());
+        faults.extend(self.hairpin_fault.clone());
         faults.extend(self.networks.unanswered.borrow().values().cloned());
         let unmade = self.networks.unmade.borrow().clone();
         let networks = &self.applied.networks;
         let unmade = unmade
             .into_iter()
-            .filter(|(id, _)| networks.contains_key(id));
-        faults.extend(unmade.map(|(_, why)| why));
+            .filter(|(id, why)| networks.contains_key(id) && !faults.contains(why));
+        let unmade: Vec<String> = unmade.map(|(_, why)| why).collect();
+        faults.extend(unmade);
+        let unresolved = self.networks.containers.faults.borrow().clone();
+        faults.extend(unresolved.into_values().take(CONTAINER_FAULTS_MAX));
         let report = NetworkReport {
             revision: self.applied.revision,
             faults,
@@ -300,7 +322,10 @@ impl Keeper {
             kernel::replace(&has, &want).await?;
         }
         // The firewall comes last, so that one that does not answer delays nothing else.
-        let admitted = firewall::admit().await;
+        let mut networks = now.networks.values();
+        let ingress = networks.find(|n| n.ingress && now.of(&n.id).next().is_some());
+        let ingress = ingress.map(|network| bridge_of(&network.id));
+        let admitted = firewall::admit(ingress.as_deref()).await;
         if is_news {
             self.stale.gone.extend(&has.tasks() - &want.tasks());
         } else if changes > 0 && (!self.is_untidy || !are_there) {
@@ -317,7 +342,8 @@ impl Keeper {
             *known = tunnel;
             is_new
         });
-        admitted
+        self.hairpin_fault = admitted?;
+        Ok(())
     }
 
     /// Deletes connection tracking entries that keep clients from a service.

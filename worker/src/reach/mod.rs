@@ -71,6 +71,13 @@ async fn contact<R: Runtime>(
     let older = || "its node runs an older version that cannot do this: update it".to_owned();
     if let Some(reach) = order.reach.clone().filter(|reach| !reach.node.is_empty()) {
         let what = reach.what.ok_or_else(older)?;
+        // Network checks may start from a standalone container, named by the engine's id.
+        let is_id =
+            reach.reference.len() == 64 && reach.reference.bytes().all(|b| b.is_ascii_hexdigit());
+        if is_id && matches!(what, What::Ways(_)) {
+            let contact = runtime.reach(&reach.reference, what).await;
+            return contact.map_err(|error| error.to_string());
+        }
         // Trials are frequent, and their command may have a password in it.
         if !matches!(what, What::TryBackupDestination(_)) {
             tracing::info!(?what, "this host is reached");

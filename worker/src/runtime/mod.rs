@@ -247,6 +247,11 @@ pub trait Runtime: Send + Sync + 'static {
         progress: Progress,
     ) -> impl Future<Output = Result<()>> + Send;
 
+    /// Returns the resolv.conf to mount among an assignment's files; `None`: the runtime provides it.
+    fn resolv_conf(&self, _assignment: &Assignment) -> Option<String> {
+        None
+    }
+
     /// Creates the container of an assignment, named by [`container_name`]. `files` are mounted
     /// into it, read-only.
     fn create(

@@ -60,11 +60,19 @@ async fn create<R: Runtime>(
         .as_ref()
         .and_then(|s| s.container.as_ref())
         .is_some_and(|c| c.files().next().is_some());
-    if !has_files {
+    let resolv_conf = runtime.resolv_conf(assignment);
+    if !has_files && resolv_conf.is_none() {
         return runtime.create(assignment, &[]).await;
     }
     let asked = assignment.clone();
-    let mounts = host::spawn_blocking(move || files.place(&asked))
+    let place = move || {
+        let mut mounts = files.place(&asked)?;
+        if let Some(text) = resolv_conf {
+            mounts.push(files.place_resolv_conf(&asked.task_id, &text)?);
+        }
+        RuntimeResult::Ok(mounts)
+    };
+    let mounts = host::spawn_blocking(place)
         .await
         .map_err(|e| RuntimeError::Unavailable(format!("writing secrets and configs: {e}")))??;
     runtime.create(assignment, &mounts).await

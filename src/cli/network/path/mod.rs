@@ -1,23 +1,19 @@
 //! `skep network path`
 
+mod source;
 mod walk;
-
-use std::collections::BTreeSet;
 
 use clap_complete::ArgValueCandidates;
 use prost::Message;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
-use skep_proto::v1::{Task, TaskState, TryWays, WaysTried};
-use skep_proto::{Code, Error, Result};
+use skep_proto::v1::{Task, TryWays, WaysTried};
+use skep_proto::{Error, Result};
 
 use self::walk::{Break, Destination, Scene};
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
-use crate::client::{Client, term};
+use crate::client::Client;
 use crate::ui::Ui;
-
-/// Maximum source tasks of a service, each on a different node.
-const SOURCES_MAX: usize = 8;
 
 /// Trace the path from one task to another, and show where it breaks
 ///
@@ -28,7 +24,7 @@ const SOURCES_MAX: usize = 8;
 /// Exit status: 0 every step works, 1 one does not.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Source: a service or a task
+    /// Source: a service, a task, or a standalone container on an attachable network
     #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::services))]
     from: String,
     /// Destination: a service by any name that the source can resolve, a task or an address;
@@ -55,7 +51,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         networks,
         hosts,
     };
-    let sources = sources(&client, &args.from).await?;
+    let sources = source::find(&client, &scene.nodes, &args.from).await?;
     let mut broken: Vec<Break> = Vec::new();
     for source in &sources {
         let found = match scene.steps(source, &asked) {
@@ -84,30 +80,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Err(CommandError::new(Exit::Failed, error))
 }
 
-/// Returns the running tasks of a service or the given task, at most one per node.
-async fn sources(client: &Client, reference: &str) -> Result<Vec<Task>> {
-    let mut tasks = match client.service(reference).await {
-        Ok(service) => client.tasks(vec![term("service", service.id())]).await?,
-        Err(error) if error.code() == Code::NotFound => vec![client.task(reference).await?],
-        Err(error) => return Err(error),
-    };
-    let mut nodes = BTreeSet::new();
-    tasks.sort_by_key(|task| task.slot);
-    tasks.retain(|task| {
-        task.state() == TaskState::Running && task.is_live() && nodes.insert(task.node_id.clone())
-    });
-    tasks.truncate(SOURCES_MAX);
-    if tasks.is_empty() {
-        return Err(Error::precondition(format!(
-            "no task of {reference} is running, and the check runs from one"
-        ))
-        .hint(format!("skep explain {reference} says why")));
-    }
-    Ok(tasks)
-}
-
 async fn tried(client: &Client, source: &Task, ways: TryWays) -> Result<WaysTried> {
-    let line = client.reach(source.id(), What::Ways(ways)).await?;
+    let (id, what) = (source.id(), What::Ways(ways));
+    let line = match source::is_standalone(source) {
+        true => client.reach_standalone(&source.node_id, id, what).await?,
+        false => client.reach(id, what).await?,
+    };
     let answer = line.from.whole().await?;
     WaysTried::decode(answer.as_slice())
         .map_err(|error| Error::internal(format!("the node's answer is not understood: {error}")))

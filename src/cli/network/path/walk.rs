@@ -3,8 +3,11 @@
 use std::net::IpAddr;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{HostCheck, Network, Node, Service, Task, TaskState, Way, WayTried};
+use skep_proto::v1::{
+    HostCheck, Network, Node, PortMode, PortProtocol, Service, Task, TaskState, Way, WayTried,
+};
 
+use super::source::{is_standalone, name as source_name};
 use crate::ui::table::columns_with;
 
 /// Maximum tasks of the destination service that are checked one by one.
@@ -78,6 +81,8 @@ enum Check {
     Outside,
     /// A port of the destination address.
     Port,
+    /// A port that a service, by name, publishes at a node's address.
+    Published(String),
 }
 
 /// Point at which the network path breaks, and the remedy.
@@ -118,6 +123,35 @@ impl Scene {
             .unwrap_or_default()
     }
 
+    /// Returns the service that publishes the destination, if that is a TCP port of a node.
+    fn publisher(&self, asked: &Destination) -> Option<&Service> {
+        let port = u32::from(asked.port?);
+        self.nodes.iter().find(|node| {
+            let mut own = node.description.iter().flat_map(|d| &d.addrs);
+            self.node_addr(node.id()) == asked.name || own.any(|addr| *addr == asked.name)
+        })?;
+        self.services.iter().find(|service| {
+            service.ports.iter().any(|p| {
+                let is_routed = p.mode() == PortMode::Ingress && p.protocol() == PortProtocol::Tcp;
+                is_routed && p.published_port == port
+            })
+        })
+    }
+
+    /// Returns the faults that the first of these nodes with any has reported.
+    fn faults(&self, nodes: &[&str]) -> Option<Break> {
+        let mut hosts = self.hosts.iter();
+        hosts.find_map(|host| {
+            let faults = &host.report.as_ref()?.faults;
+            (nodes.contains(&host.node_id.as_str()) && !faults.is_empty()).then(|| {
+                broken(
+                    format!("the networks of {}: {}", host.hostname, faults.join("; ")),
+                    "skep network check shows when that is mended",
+                )
+            })
+        })
+    }
+
     /// Finds the service that `name` resolves to in the container of `source`: on its own networks,
     /// by service name or by network alias, such as `db` within a stack.
     fn called(&self, source: &Task, name: &str) -> Option<&Service> {
@@ -144,7 +178,7 @@ impl Scene {
 
     /// Returns the checks to run from `source`; an error if there can be no path.
     pub fn steps(&self, source: &Task, asked: &Destination) -> Result<Vec<Step>, Break> {
-        let from = source.short_name();
+        let from = source_name(source);
         let name = asked.name.as_str();
         let has = |addrs: &[skep_proto::v1::NetworkAddress]| {
             addrs
@@ -169,6 +203,10 @@ impl Scene {
             }
             let mut steps = vec![step(Check::Outside, to(name))];
             steps.extend(port(asked, name));
+            if let (Some(service), Some(last)) = (self.publisher(asked), steps.last()) {
+                let what = Check::Published(service.name().to_owned());
+                return Ok(vec![step(what, last.way.clone())]);
+            }
             return Ok(steps);
         }
         let mut targets: Vec<&Task> = match service {
@@ -194,12 +232,13 @@ impl Scene {
         };
         let shared: Vec<&Network> = self.networks.iter().filter(is_shared).collect();
         let Some(network) = shared.first() else {
+            let command = match is_standalone(source) {
+                true => "docker network connect",
+                false => "skep service update --network-add NETWORK",
+            };
             return Err(broken(
                 format!("{from} and {name} are on no common network"),
-                format!(
-                    "skep service update --network-add NETWORK puts {} on one of {name}'s",
-                    source.service_name
-                ),
+                format!("{command} puts {} on one of {name}'s", source.service_name),
             ));
         };
         let spec = network.spec.as_ref();
@@ -288,7 +327,7 @@ impl Scene {
                     let name = &step.way.name;
                     let is_meant = !tried.addrs.is_empty()
                         && tried.addrs.iter().all(|addr| expected.contains(addr));
-                    let found = self.name(name, expected, tried, &here);
+                    let found = self.name(source, name, expected, tried);
                     let text = match tried.addrs.is_empty() {
                         true => format!("name {name}"),
                         false => format!("name {name}: {}", tried.addrs.join(", ")),
@@ -329,7 +368,7 @@ impl Scene {
                 }
                 Check::Node(_) => continue,
                 Check::Outside => {
-                    let what = format!("{addr} does not answer {}", source.short_name());
+                    let what = format!("{addr} does not answer {}", source_name(source));
                     let remedy = "it is nobody's in this swarm: ask it from the node itself; tasks \
                                   on internal networks only reach nothing outside";
                     (
@@ -337,6 +376,24 @@ impl Scene {
                         0,
                         (!is_open).then(|| broken(what, remedy)),
                     )
+                }
+                Check::Published(service) => {
+                    let (port, from) = (step.way.port, source_name(source));
+                    let remedy = self.faults(&[&source.node_id]).map_or_else(
+                        || {
+                            format!(
+                                "skep service ps {service} shows whether it has a ready task; a \
+                                 firewall on {here} has to forward between its bridges, and \
+                                 internal networks reach no published port"
+                            )
+                        },
+                        |found| found.what,
+                    );
+                    let what = format!(
+                        "{from} cannot reach port {port} of {addr}, which {service} publishes"
+                    );
+                    let text = format!("port {port} of {addr}, published by {service}");
+                    (text, 0, (!is_open).then(|| broken(what, remedy)))
                 }
                 Check::Port => {
                     let port = step.way.port;
@@ -361,12 +418,18 @@ impl Scene {
             breaks.extend(found.map(|found| (rank, found)));
         }
         breaks.sort_by_key(|(rank, _)| *rank);
-        let head = format!("{} on {here}\n", source.short_name());
+        let head = format!("{} on {here}\n", source_name(source));
         let found = breaks.into_iter().next().map(|(_, found)| found);
         (head + &columns_with(&rows, 0, 3), found)
     }
 
-    fn name(&self, name: &str, expected: &[String], tried: &WayTried, here: &str) -> Break {
+    fn name(&self, source: &Task, name: &str, expected: &[String], tried: &WayTried) -> Break {
+        let here = self.node_name(&source.node_id);
+        let about = format!("container {}", source_name(source));
+        let reported = self.faults(&[&source.node_id]);
+        if let Some(found) = reported.filter(|found| found.what.contains(&about)) {
+            return found;
+        }
         if !tried.error.is_empty() {
             return broken(
                 format!("names are not answered on {here}: {}", tried.error),
@@ -392,21 +455,8 @@ impl Scene {
     /// Explains why a task does not answer; `there`: whether its node does.
     fn link(&self, source: &Task, name: &str, node: &str, there: bool) -> Break {
         let (here, at) = (self.node_name(&source.node_id), self.node_name(node));
-        let faulty = self.hosts.iter().find(|host| {
-            let is_one = host.node_id == node || host.node_id == source.node_id;
-            let report = host.report.as_ref();
-            is_one && report.is_some_and(|report| !report.faults.is_empty())
-        });
-        if let Some(host) = faulty {
-            let faults = host.report.as_ref().map(|r| r.faults.join("; "));
-            return broken(
-                format!(
-                    "the networks of {}: {}",
-                    host.hostname,
-                    faults.unwrap_or_default()
-                ),
-                "skep network check shows when that is mended",
-            );
+        if let Some(found) = self.faults(&[node, &source.node_id]) {
+            return found;
         }
         if node == source.node_id {
             return broken(

@@ -2,7 +2,7 @@
 //! engine itself. The engine assigns their addresses from this host's range; this module detects
 //! them, reports them to the leader, and disconnects them from networks that they may not join.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,14 @@ use skep_proto::v1::{AttachedContainer, AttachedContainers, NodeDescription};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::names::relay::Arrival;
 use crate::network::Networks;
+use crate::network::docker::members::Running;
 use crate::network::docker::{Bridges, LABEL_CLUSTER, LABEL_NETWORK, TIMEOUT};
 use crate::network::kernel;
 use crate::network::plan::items::refusal;
 use crate::network::tables::Tables;
+use crate::requirements::rootless;
 use crate::runtime::{Result, RuntimeError};
 
 /// Interval between full scans of the containers, because events may be missed.
@@ -57,7 +60,7 @@ enum News {
     Runs(String),
     /// A container, task or not, has joined a network.
     Joins(String),
-    /// A task's container has started; those are not inspected.
+    /// A task's container has started.
     IsTask(String),
     Left {
         container: String,
@@ -98,6 +101,10 @@ struct Seen {
     networks: HashMap<String, Option<String>>,
     /// Containers that have joined a network, with the deadline for their start event.
     joining: BTreeMap<String, Instant>,
+    /// Running containers that are not tasks, on whatever networks, by id.
+    running: BTreeMap<String, Running>,
+    /// Running containers of tasks that have been inspected.
+    tasks: BTreeSet<String>,
 }
 
 impl Seen {
@@ -108,6 +115,16 @@ impl Seen {
             self.containers
                 .insert((container.to_owned(), network), place);
         }
+    }
+
+    fn swarm_id(&self, engine_id: &str) -> Option<String> {
+        self.networks.get(engine_id).cloned().flatten()
+    }
+
+    fn end(&mut self, container: &str) {
+        self.put(container, Vec::new());
+        self.running.remove(container);
+        self.tasks.remove(container);
     }
 
     fn all(&self) -> AttachedContainers {
@@ -136,6 +153,9 @@ impl Bridges {
         self.client.reset().await;
         // First, so that an engine that is down does not cause a warning at each retry.
         let docker = self.client.docker().await?;
+        let is_rootless = self.client.settings().await?.is_rootless;
+        let fault = is_rootless.then(|| rootless(&self.client));
+        self.networks.engine_fault.send_replace(fault);
         if let Err(error) = self.renew_all().await {
             tracing::warn!(%error, "cannot update all of the engine's networks; trying again");
         }
@@ -164,6 +184,7 @@ impl Bridges {
                 *said = Some(all);
                 is_new
             });
+            self.publish_members(&seen);
             let late = seen.joining.iter().min_by_key(|(_, until)| **until);
             let late = late.map(|(id, until)| (id.clone(), *until));
             let wake_at = late
@@ -201,6 +222,42 @@ impl Bridges {
         }
     }
 
+    fn publish_members(&self, seen: &Seen) {
+        let members = seen.running.values().filter_map(|container| {
+            let member = container.member(seen.running.values(), |id| seen.swarm_id(id))?;
+            Some((container.process.clone(), member))
+        });
+        let members: BTreeMap<_, _> = members.collect();
+        self.networks
+            .containers
+            .standalone
+            .send_if_modified(|known| {
+                let is_new = *known != members;
+                *known = members;
+                is_new
+            });
+    }
+
+    /// Notes a running container for DNS relays.
+    fn note(&self, seen: &mut Seen, container: Running, tables: &Tables) {
+        let id = container.process.container.clone();
+        if !container.is_task {
+            seen.running.insert(id, container);
+            return;
+        }
+        // The ingress network has no names.
+        let has_names = |id: &String| tables.networks.get(id).is_some_and(|n| !n.ingress);
+        let named = |id: &str| seen.swarm_id(id).filter(has_names);
+        if let Some(mut member) = container.member(std::iter::empty(), named) {
+            member.has_other_networks = false;
+            let task = Arrival::Task(container.process, member);
+            self.networks.containers.announce(task);
+        }
+        if tables.revision > 0 {
+            seen.tasks.insert(id);
+        }
+    }
+
     async fn heard(&self, seen: &mut Seen, event: EventMessage) -> Result<()> {
         match news(event) {
             Some(News::Runs(id)) => {
@@ -210,11 +267,20 @@ impl Bridges {
             Some(News::Joins(id)) => {
                 seen.joining.insert(id, Instant::now() + STARTS_WITHIN);
             }
-            Some(News::IsTask(id)) => drop(seen.joining.remove(&id)),
+            Some(News::IsTask(id)) => {
+                seen.joining.remove(&id);
+                let networks = self.networks.tables().borrow().networks.clone();
+                if networks.values().any(|network| !network.ingress) {
+                    self.inspect(seen, &id).await?;
+                }
+            }
             Some(News::Left { container, network }) => {
+                if let Some(running) = seen.running.get_mut(&container) {
+                    running.endpoints.remove(&network);
+                }
                 seen.containers.remove(&(container, network));
             }
-            Some(News::Ended(id)) => seen.put(&id, Vec::new()),
+            Some(News::Ended(id)) => seen.end(&id),
             // An unknown network may be ours, too, if it was created a moment ago.
             Some(News::NetworkGone(id)) => {
                 let known = seen.networks.remove(&id);
@@ -227,7 +293,7 @@ impl Bridges {
         Ok(())
     }
 
-    /// Inspects all running containers that are not tasks.
+    /// Inspects all running containers, except tasks that are known.
     async fn look(&self, seen: &mut Seen) -> Result<()> {
         let ours = self.ours().await?;
         seen.networks = ours
@@ -235,20 +301,19 @@ impl Bridges {
             .map(|(id, ours)| (id.clone(), Some(ours.clone())))
             .collect();
         seen.containers.clear();
+        seen.running.clear();
         if ours.is_empty() {
             return Ok(());
         }
-        let filters = HashMap::from([("network", ours.into_keys().collect::<Vec<_>>())]);
-        let options = ListContainersOptionsBuilder::default()
-            .filters(&filters)
-            .build();
+        // Containers on other networks may be neighbours of attached ones.
+        let options = ListContainersOptionsBuilder::default().build();
         let list =
             |docker: bollard::Docker| async move { docker.list_containers(Some(options)).await };
-        for container in self.client.call(TIMEOUT, list).await? {
-            let labels = container.labels.unwrap_or_default();
-            if let Some(id) = container.id.filter(|_| !labels.contains_key(LABEL_CLUSTER)) {
-                self.inspect(seen, &id).await?;
-            }
+        let listed = self.client.call(TIMEOUT, list).await?.into_iter();
+        let ids: BTreeSet<String> = listed.filter_map(|container| container.id).collect();
+        seen.tasks.retain(|id| ids.contains(id));
+        for id in &ids - &seen.tasks {
+            self.inspect(seen, &id).await?;
         }
         Ok(())
     }
@@ -269,7 +334,7 @@ impl Bridges {
         let found = match self.client.call(TIMEOUT, inspect).await {
             Ok(found) => found,
             Err(RuntimeError::NotFound(_)) => {
-                seen.put(id, Vec::new());
+                seen.end(id);
                 return Ok(());
             }
             Err(error) => return Err(error),
@@ -283,6 +348,10 @@ impl Bridges {
             }
         }
         let tables = self.networks.tables().borrow().clone();
+        match Running::from_inspected(&found) {
+            Some(container) => self.note(seen, container, &tables),
+            None => seen.end(id),
+        }
         let mut stay = Vec::new();
         for (network, place) in places(&found, &seen.networks) {
             if may_stay(&tables, &place) {

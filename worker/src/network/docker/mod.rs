@@ -2,6 +2,7 @@
 //! and the same gateway on every host.
 
 pub mod attached;
+mod members;
 pub mod recreate;
 
 use std::collections::{BTreeMap, HashMap};
@@ -190,7 +191,11 @@ impl Bridges {
             }
         };
         let settled = kernel::settle_new_bridge(&bridge).await;
-        settled.map_err(RuntimeError::Unavailable)?;
+        // A rootless engine creates its bridges in another network namespace.
+        settled.map_err(|why| match self.networks.engine_fault.borrow().clone() {
+            Some(fault) => RuntimeError::Refused(fault),
+            None => RuntimeError::Unavailable(why),
+        })?;
         if ours.is_none() {
             let answered = self.networks.answer(&network.id).await;
             answered.map_err(RuntimeError::Unavailable)?;

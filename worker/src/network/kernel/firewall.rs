@@ -6,8 +6,7 @@
 //! - Containers send DNS queries to the host, which a firewall such as ufw would refuse.
 //! - firewalld refuses traffic of all devices that are in none of its zones.
 
-use crate::network::kernel::ipv6;
-use crate::network::kernel::{output, run};
+use crate::network::kernel::{hairpin, ipv6, output, run};
 use crate::network::plan::chains::{ANNOUNCER_PORT, BRIDGE_PREFIX};
 use crate::network::plan::routes::{SEALED, TUNNEL};
 
@@ -15,7 +14,15 @@ use crate::network::plan::routes::{SEALED, TUNNEL};
 const OF_ENGINE: &str = "DOCKER-USER";
 
 /// Matches of the iptables rules that accept forwarded traffic.
-const PASSING: [&str; 5] = ["-i skep0", "-o skep0", "-i skep1", "-o skep1", "-o skep-+"];
+const PASSING: [&str; 6] = [
+    "-i skep0",
+    "-o skep0",
+    "-i skep1",
+    "-o skep1",
+    "-o skep-+",
+    // Published ports between our bridges and the engine's own, which it isolates from each other.
+    "-i skep-+ -m conntrack --ctstate DNAT",
+];
 
 /// Returns the matches of the rules that accept incoming traffic, as `iptables -S` prints them.
 fn coming() -> [String; 5] {
@@ -30,23 +37,35 @@ fn coming() -> [String; 5] {
     ]
 }
 
-/// Adds the missing exceptions for our traffic to the host's firewall.
-pub async fn admit() -> Result<(), String> {
-    admit_by("iptables").await?;
+/// Adds the missing exceptions for our traffic to the host's firewall. Returns a fault if local
+/// containers still cannot reach the ports that are published on the bridge `ingress`.
+pub async fn admit(ingress: Option<&str>) -> Result<Option<String>, String> {
+    let listed = admit_by("iptables").await?;
     if ipv6::is_here() {
         admit_by("ip6tables").await?;
     }
-    admit_to_zones().await
+    admit_to_zones().await?;
+    Ok(ingress.and_then(|bridge| hairpin::fault(&listed, bridge)))
 }
 
-async fn admit_by(program: &str) -> Result<(), String> {
+/// Inserts the missing rules, and returns the list of all rules.
+async fn admit_by(program: &str) -> Result<String, String> {
     // A host without iptables has no rules that could drop our traffic.
-    let listed = run(program, &["-w", "5", "-S"], "").await;
-    for rule in missing(&listed.unwrap_or_default()) {
+    let list = || async {
+        run(program, &["-w", "5", "-S"], "")
+            .await
+            .unwrap_or_default()
+    };
+    let listed = list().await;
+    let missing = missing(&listed);
+    for rule in &missing {
         let args = format!("-w 5 -I {rule}");
         run(program, &args.split(' ').collect::<Vec<_>>(), "").await?;
     }
-    Ok(())
+    match missing.is_empty() {
+        true => Ok(listed),
+        false => Ok(list().await),
+    }
 }
 
 /// Returns the rules to insert into a filter that could drop our traffic.
@@ -122,7 +141,7 @@ mod tests {
     fn what_is_there_is_not_inserted_again() {
         let engine = "-P INPUT ACCEPT\n-P FORWARD DROP\n-N DOCKER-USER\n";
         let rules = missing(engine);
-        assert_eq!(rules.len(), 10, "{rules:?}");
+        assert_eq!(rules.len(), 11, "{rules:?}");
         assert_eq!(rules[0], "DOCKER-USER -i skep0 -j ACCEPT");
         let all: Vec<String> = rules.iter().map(|rule| format!("-A {rule}\n")).collect();
         assert_eq!(missing(&(engine.to_owned() + &all.concat())), [""; 0]);
@@ -135,6 +154,6 @@ mod tests {
         assert_eq!(missing(""), [""; 0]);
         let ufw = missing("-P INPUT DROP\n-P FORWARD DROP\n");
         assert_eq!(ufw[0], "FORWARD -i skep0 -j ACCEPT");
-        assert_eq!(ufw.len(), 10, "{ufw:?}");
+        assert_eq!(ufw.len(), 11, "{ufw:?}");
     }
 }

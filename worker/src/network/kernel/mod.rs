@@ -2,7 +2,9 @@
 
 pub mod conntrack;
 pub mod firewall;
+mod hairpin;
 pub mod ipv6;
+pub mod namespace;
 pub mod notifications;
 pub mod own_addrs;
 
@@ -385,6 +387,7 @@ pub async fn output(program: &str, args: &[&str], input: &str) -> Result<Output,
         {
             let package = match program {
                 "nft" => "nftables",
+                "nsenter" => "util-linux",
                 "wg" => "wireguard-tools",
                 "ip" | "bridge" => "iproute2",
                 other => other,

@@ -2,11 +2,14 @@
 //! with a timeout on every call.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::{API_DEFAULT_VERSION, Docker};
 use tokio::sync::Mutex;
 
+use super::ASK_TIMEOUT;
+use super::settings::Settings;
 use crate::runtime::{Result, RuntimeError};
 
 /// Bollard's own timeout for response headers, in seconds. Ours are shorter, except for stops
@@ -23,6 +26,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Client {
     socket: String,
     docker: Mutex<Option<Docker>>,
+    settings: Mutex<Option<Arc<Settings>>>,
     connect_timeout: Duration,
     pub(super) answer_timeout: Duration,
 }
@@ -38,6 +42,7 @@ impl Client {
         Self {
             socket,
             docker: Mutex::new(None),
+            settings: Mutex::new(None),
             connect_timeout: CONNECT_TIMEOUT,
             answer_timeout: ANSWER_TIMEOUT,
         }
@@ -83,6 +88,20 @@ impl Client {
         .await
     }
 
+    /// Returns the engine's settings, which are read once per connection.
+    pub(crate) async fn settings(&self) -> Result<Arc<Settings>> {
+        self.in_time(ASK_TIMEOUT, async {
+            let mut kept = self.settings.lock().await;
+            if let Some(settings) = kept.as_ref() {
+                return Ok(settings.clone());
+            }
+            let info = self.docker().await?.info().await;
+            let settings = Settings::from(info.map_err(|e| self.error(e))?);
+            Ok(kept.insert(Arc::new(settings)).clone())
+        })
+        .await
+    }
+
     /// Waits for an answer of the engine, for `deadline` at most.
     pub(super) async fn in_time<T>(
         &self,
@@ -95,9 +114,11 @@ impl Client {
         }
     }
 
-    /// Drops the cached client, because the engine may come back with another version.
+    /// Drops the cached client, because the engine may come back with another version or other
+    /// settings.
     pub async fn reset(&self) {
         *self.docker.lock().await = None;
+        *self.settings.lock().await = None;
     }
 
     /// Makes one call to the engine, with `deadline` as its timeout.

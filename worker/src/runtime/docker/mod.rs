@@ -19,6 +19,8 @@ mod port;
 mod probe;
 mod pull;
 mod reach;
+mod resolver;
+mod settings;
 mod spec;
 mod subpath;
 mod view;
@@ -368,6 +370,11 @@ impl Runtime for DockerRuntime {
         Ok(())
     }
 
+    fn resolv_conf(&self, assignment: &Assignment) -> Option<String> {
+        let config = resolver::Config::with_ndots(assignment)?;
+        (!resolver::is_mounted(assignment)).then(|| config.file())
+    }
+
     async fn create(&self, assignment: &Assignment, files: &[FileMount]) -> Result<Created> {
         let version = self.client.docker().await?.client_version();
         let engine = Engine {
@@ -380,7 +387,11 @@ impl Runtime for DockerRuntime {
             mut notes,
         } = spec::create_body(assignment, &self.owner, engine)?;
         let expected = named::prepare(&self.client, assignment, &mut body).await?;
-        spec::mount_files(&mut body, files);
+        let settings = self.client.settings().await?;
+        settings.mount_files(&mut body, files)?;
+        if let Some(config) = resolver::Config::with_ndots(assignment) {
+            config.hide_ndots(&mut body);
+        }
         spec::join(&mut body, &self.joined(assignment).await?);
         if let (Some(images), Some(container)) = (
             &self.images,
@@ -388,6 +399,8 @@ impl Runtime for DockerRuntime {
         ) {
             body.image = Some(images.reference(container).await?);
         }
+        let rotated = settings.rotate_logs(&self.client, &self.owner.node_id, &mut body);
+        notes.extend(rotated.await?);
         let options = CreateContainerOptionsBuilder::default()
             .name(&container_name(assignment))
             .build();

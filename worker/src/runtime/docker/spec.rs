@@ -5,8 +5,7 @@ use std::collections::HashMap;
 
 use bollard::models::{
     ContainerCreateBody, DeviceRequest, EndpointSettings, HealthConfig, HostConfig,
-    HostConfigLogConfig, Mount, MountType as EngineMount, NetworkingConfig, PortBinding, PortMap,
-    ResourcesUlimits,
+    HostConfigLogConfig, NetworkingConfig, PortBinding, PortMap, ResourcesUlimits,
 };
 use skep_proto::companions;
 use skep_proto::names::{GPU_KIND, INPUT_ONCE_LABEL, Words};
@@ -21,7 +20,7 @@ use super::probe::{Check, LABEL_CHECK};
 use crate::generic;
 use crate::network::Joined;
 use crate::runtime::template::{self, Context, expand};
-use crate::runtime::{FileMount, Owner, Result, RuntimeError, short_name, task_name};
+use crate::runtime::{Owner, Result, RuntimeError, short_name, task_name};
 
 /// Label with the id of the container's cluster.
 pub const LABEL_CLUSTER: &str = "io.skep.cluster";
@@ -112,22 +111,6 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
         ..ContainerCreateBody::default()
     };
     Ok(Request { body, notes })
-}
-
-/// Adds the task's secrets and configs, each as a read-only bind mount.
-pub fn mount_files(body: &mut ContainerCreateBody, files: &[FileMount]) {
-    let mounts = body
-        .host_config
-        .get_or_insert_default()
-        .mounts
-        .get_or_insert_default();
-    mounts.extend(files.iter().map(|file| Mount {
-        target: Some(file.target.clone()),
-        source: Some(file.source.clone()),
-        typ: Some(EngineMount::BIND),
-        read_only: Some(true),
-        ..Mount::default()
-    }));
 }
 
 /// Returns the engine's own networks that a task requests, and the container whose network

@@ -1,0 +1,82 @@
+//! The containers from which a path is checked: tasks, or a standalone container.
+
+use std::collections::BTreeSet;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Meta, NetworkAddress, Node, Task, TaskState};
+use skep_proto::{Code, Error, Result};
+
+use crate::client::{Client, term};
+
+/// Maximum source tasks of a service, each on a different node.
+const SOURCES_MAX: usize = 8;
+
+/// Returns the running tasks of a service, at most one per node, or the given task or standalone
+/// container.
+pub async fn find(client: &Client, nodes: &[Node], reference: &str) -> Result<Vec<Task>> {
+    let mut tasks = match client.service(reference).await {
+        Ok(service) => client.tasks(vec![term("service", service.id())]).await?,
+        Err(error) if error.code() == Code::NotFound => match client.task(reference).await {
+            Ok(task) => vec![task],
+            Err(error) => {
+                let containers = nodes.iter().filter_map(|node| standalone(node, reference));
+                let containers: Vec<Task> = containers.take(SOURCES_MAX).collect();
+                return match error.code() == Code::NotFound && !containers.is_empty() {
+                    true => Ok(containers),
+                    false => Err(error),
+                };
+            }
+        },
+        Err(error) => return Err(error),
+    };
+    let mut nodes = BTreeSet::new();
+    tasks.sort_by_key(|task| task.slot);
+    tasks.retain(|task| {
+        task.state() == TaskState::Running && task.is_live() && nodes.insert(task.node_id.clone())
+    });
+    tasks.truncate(SOURCES_MAX);
+    if tasks.is_empty() {
+        return Err(Error::precondition(format!(
+            "no task of {reference} is running, and the check runs from one"
+        ))
+        .hint(format!("skep explain {reference} says why")));
+    }
+    Ok(tasks)
+}
+
+/// Describes a node's standalone container as a task of no service, with the container's id.
+fn standalone(node: &Node, name: &str) -> Option<Task> {
+    let attached = node.description.as_ref()?.attached.as_ref()?;
+    let places = attached
+        .containers
+        .iter()
+        .filter(|place| place.name == name);
+    let places: Vec<_> = places.collect();
+    let addresses = places.iter().map(|place| NetworkAddress {
+        network_id: place.network_id.clone(),
+        addrs: place.addrs.clone(),
+    });
+    Some(Task {
+        meta: Some(Meta {
+            id: places.first()?.id.clone(),
+            ..Meta::default()
+        }),
+        service_name: name.to_owned(),
+        node_id: node.id().to_owned(),
+        addresses: addresses.collect(),
+        ..Task::default()
+    })
+}
+
+/// Whether a source is a standalone container.
+pub fn is_standalone(source: &Task) -> bool {
+    source.service_id.is_empty()
+}
+
+/// Returns a source's name for messages.
+pub fn name(source: &Task) -> String {
+    match is_standalone(source) {
+        true => source.service_name.clone(),
+        false => source.short_name(),
+    }
+}
