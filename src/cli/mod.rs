@@ -8,6 +8,7 @@ mod completion;
 mod context;
 mod converge;
 mod dashboard;
+mod docker_socket;
 mod drill;
 mod each;
 mod error;
@@ -123,6 +124,9 @@ enum Command {
     /// Manage contexts: certificates for remote swarms
     #[command(subcommand)]
     Context(context::Command),
+    /// Let docker commands on this host, and over ssh, reach the swarm
+    #[command(subcommand)]
+    DockerSocket(docker_socket::Command),
     Import(import::Args),
     Info(info::Args),
     Version(version::Args),
@@ -217,6 +221,9 @@ async fn run(cli: Cli, ui: &mut Ui) -> CommandResult {
         Command::Image(command) => boxed(move || image::run(command, ui, session)).await,
         Command::Task(command) => boxed(move || task::run(command, ui, session)).await,
         Command::Context(command) => boxed(move || context::run(command, ui, session)).await,
+        Command::DockerSocket(command) => {
+            boxed(move || docker_socket::run(command, ui, session)).await
+        }
         Command::Import(args) => boxed(move || import::run(args, ui, session)).await,
         Command::Info(args) => boxed(move || info::run(args, ui, session)).await,
         Command::Version(args) => boxed(move || version::run(args, ui, session)).await,

@@ -59,7 +59,8 @@ impl Session {
         if is_local { client.await.ok() } else { None }
     }
 
-    fn target(&self) -> Result<Target> {
+    /// Returns the daemon or the managers that the command line names.
+    pub(super) fn target(&self) -> Result<Target> {
         let env = |name: &str| std::env::var(name).ok().filter(|v| !v.is_empty());
         target(&self.connection, env, Contexts::of_user)
     }

@@ -24,7 +24,7 @@ use self::role::{follow_roles, open_manager};
 use super::files::NodeFile;
 use super::local::not_a_manager;
 use super::node::{Host, new_raft_id};
-use super::{addr, clock, renewal};
+use super::{addr, clock, docker_socket, renewal};
 
 /// Longest wait for a leadership transfer before the manager stops anyway.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -141,7 +141,8 @@ impl Active {
         config.data_addr.clone_from(&node.data_addr);
         config.generic.clone_from(&host.settings().generic);
         let given = config.managers.clone();
-        let worker = match Worker::start(config).await {
+        let task_socket = docker_socket::served(host.settings());
+        let worker = match Worker::start_with_socket(config, task_socket).await {
             Ok(worker) => worker,
             Err(error) => {
                 if let Some(manager) = manager {

@@ -204,7 +204,7 @@ impl Settings {
                 "docker-socket",
                 format!("{engine_socket} is the Docker Engine's own socket"),
             )
-            .hint("give another place, or --docker-socket off"));
+            .hint("give another path; skep docker-socket link puts the swarm at this one"));
         }
         let log_json = match args.log_format.or(file.log_format).as_deref() {
             None | Some("text") => false,

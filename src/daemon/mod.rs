@@ -12,6 +12,7 @@ mod backups;
 mod clients;
 mod clock;
 mod cut;
+pub(crate) mod docker_socket;
 mod files;
 mod keys;
 mod level;

@@ -17,7 +17,7 @@ use tracing_subscriber::EnvFilter;
 use super::files::DataDir;
 use super::local::{Gate, Local, control_server};
 use super::node::Host;
-use super::{Args, Settings, cut, metrics, socket, trim};
+use super::{Args, Settings, cut, docker_socket, metrics, socket, trim};
 use crate::docker::{self, Listener, Router};
 
 /// Timeout for a leadership transfer, and for the rest of the shutdown.
@@ -70,6 +70,7 @@ pub async fn run(args: Args) -> Result<()> {
         );
     let mut serving = tokio::spawn(serve);
     let router = Router::new(&settings.engine_socket, services);
+    let stand_ins = docker_socket::start(&settings, router.clone(), shutdown.clone()).await;
     if let Some(listener) = docker_listener {
         let listener = Listener::Socket(listener);
         tokio::spawn(docker::serve(listener, router.clone(), shutdown.clone()));
@@ -100,6 +101,7 @@ pub async fn run(args: Args) -> Result<()> {
         ))),
     };
     stop(&host, &shutdown, &settings).await;
+    let _ = tokio::time::timeout(STOP_TIMEOUT, stand_ins).await;
     result
 }
 

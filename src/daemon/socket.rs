@@ -1,6 +1,8 @@
 //! Local sockets. Whoever can open one has an operator's rights.
 
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use nix::unistd::{Group, chown};
@@ -35,16 +37,31 @@ pub async fn bind(setting: &str, path: &Path, group: Option<&str>) -> Result<Uni
                 )),
         );
     }
-    match std::fs::remove_file(path) {
-        Ok(()) => {}
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => return Err(failed("an old socket cannot be removed", &error)),
-    }
+    clear(path).map_err(|e| failed("an old socket cannot be removed", &e))?;
     let listener = UnixListener::bind(path).map_err(|e| failed("cannot be bound", &e))?;
     chown(path, None, gid).map_err(|e| failed("its group cannot be set", &e))?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))
         .map_err(|e| failed("its mode cannot be set", &e))?;
     Ok(listener)
+}
+
+/// Frees the path of a socket. The engine creates a folder there for a container that mounts the socket
+/// while it is missing, as after a boot.
+fn clear(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Ok(found) if found.is_dir() => fs::remove_dir(path).or_else(|error| {
+            // A folder with another name may be a mistyped setting.
+            if path.extension().is_none_or(|end| end != "sock") {
+                return Err(error);
+            }
+            let aside = path.with_extension(format!("sock.{}", found.ino()));
+            fs::rename(path, &aside)?;
+            tracing::warn!(to = %aside.display(), "moved a folder that was in a socket's place");
+            Ok(())
+        }),
+        _ => fs::remove_file(path),
+    }
 }
 
 #[cfg(test)]
@@ -65,5 +82,22 @@ mod tests {
             .await
             .unwrap_err();
         assert_eq!(error.field, "group");
+    }
+
+    #[tokio::test]
+    async fn a_folder_in_the_sockets_place_gives_way_and_its_files_are_kept() {
+        let run = tempfile::tempdir().unwrap();
+        let [empty, used, mistyped] = ["empty.sock", "used.sock", "etc"].map(|name| {
+            fs::create_dir(run.path().join(name)).unwrap();
+            run.path().join(name)
+        });
+        fs::write(used.join("file"), "").unwrap();
+        fs::write(mistyped.join("file"), "").unwrap();
+        let aside = format!("used.sock.{}", fs::metadata(&used).unwrap().ino());
+        bind("socket", &empty, None).await.unwrap();
+        bind("socket", &used, None).await.unwrap();
+        assert!(run.path().join(aside).join("file").exists());
+        assert!(bind("socket", &mistyped, None).await.is_err());
+        assert!(mistyped.join("file").exists());
     }
 }

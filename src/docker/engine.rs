@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, copy_buf, split
 use tokio::net::UnixStream;
 
 use super::version::split_version;
+use crate::daemon::docker_socket::direct_path;
 
 /// Timeout for a request of Skep's own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,13 +59,17 @@ impl Engine {
     }
 
     async fn open_connection(&self) -> Result<UnixStream> {
-        UnixStream::connect(&self.socket).await.map_err(|error| {
-            Error::unavailable(format!(
-                "this host's Docker Engine cannot be reached at unix://{}: {error}",
-                self.socket.display()
-            ))
-            .hint("is it running? systemctl start docker; skep daemon --engine says where it is")
-        })
+        UnixStream::connect(direct_path(&self.socket))
+            .await
+            .map_err(|error| {
+                Error::unavailable(format!(
+                    "this host's Docker Engine cannot be reached at unix://{}: {error}",
+                    self.socket.display()
+                ))
+                .hint(
+                    "is it running? systemctl start docker; skep daemon --engine says where it is",
+                )
+            })
     }
 
     /// Sends a request without a body.

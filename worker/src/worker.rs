@@ -64,6 +64,14 @@ impl Worker {
     /// Starts a worker on the configured Docker Engine. The engine and the managers need not be
     /// available yet.
     pub async fn start(config: WorkerConfig) -> Result<Self> {
+        Self::start_with_socket(config, None).await
+    }
+
+    /// Starts like [`Self::start`]. Tasks that mount the engine's socket get `task_socket` instead.
+    pub async fn start_with_socket(
+        config: WorkerConfig,
+        task_socket: Option<PathBuf>,
+    ) -> Result<Self> {
         let owner = Owner {
             cluster_id: config.credentials.peer().cluster_id,
             node_id: config.node_id.clone(),
@@ -71,6 +79,7 @@ impl Worker {
         };
         let mut runtime =
             DockerRuntime::new(&config.engine_socket, owner.clone(), config.operations_max);
+        runtime.task_socket = task_socket;
         let remnants = remnants::clear(runtime.client(), owner);
         runtime.fall_back_on(config.registry_config.clone());
         let images = match config.peer_addr {

@@ -2,6 +2,7 @@
 //! with a timeout on every call.
 
 use std::future::Future;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::sync::Mutex;
 
 use super::ASK_TIMEOUT;
 use super::settings::Settings;
+use super::socket::direct_path;
 use crate::runtime::{Result, RuntimeError};
 
 /// Bollard's own timeout for response headers, in seconds. Ours are shorter, except for stops
@@ -25,8 +27,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Client {
     socket: String,
-    docker: Mutex<Option<Docker>>,
     settings: Mutex<Option<Arc<Settings>>>,
+    /// The client, and the path that it connects to.
+    docker: Mutex<Option<(PathBuf, Docker)>>,
     connect_timeout: Duration,
     pub(super) answer_timeout: Duration,
 }
@@ -50,7 +53,7 @@ impl Client {
 
     /// Creates a client that gives up after a moment.
     #[cfg(test)]
-    pub(super) fn impatient(socket: &std::path::Path) -> Self {
+    pub(super) fn impatient(socket: &Path) -> Self {
         Self {
             connect_timeout: Duration::from_millis(300),
             answer_timeout: Duration::from_millis(300),
@@ -63,9 +66,9 @@ impl Client {
         format!("Docker Engine on {}", self.socket)
     }
 
-    /// Returns the engine's address: `unix:///run/docker.sock`.
-    pub fn socket(&self) -> &str {
-        &self.socket
+    /// Returns the configured path of the engine's socket.
+    pub fn path(&self) -> &Path {
+        Path::new(self.socket.trim_start_matches("unix://"))
     }
 
     /// Returns the client, which uses the engine's API version.
@@ -74,15 +77,19 @@ impl Client {
         // the timeouts of all those before them.
         self.in_time(self.connect_timeout, async {
             let mut kept = self.docker.lock().await;
-            if let Some(docker) = kept.as_ref() {
+            let path = direct_path(self.path());
+            if let Some((_, docker)) = kept.as_ref().filter(|(known, _)| *known == path) {
                 return Ok(docker.clone());
             }
-            let docker =
-                Docker::connect_with_unix(&self.socket, HEAD_TIMEOUT_S, API_DEFAULT_VERSION)
-                    .map_err(|e| self.error(e))?;
+            let docker = Docker::connect_with_unix(
+                &path.to_string_lossy(),
+                HEAD_TIMEOUT_S,
+                API_DEFAULT_VERSION,
+            )
+            .map_err(|e| self.error(e))?;
             let docker = docker.negotiate_version().await;
             let docker = docker.map_err(|e| self.error(e))?;
-            *kept = Some(docker.clone());
+            *kept = Some((path, docker.clone()));
             Ok(docker)
         })
         .await

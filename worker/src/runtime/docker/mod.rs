@@ -21,6 +21,7 @@ mod pull;
 mod reach;
 mod resolver;
 mod settings;
+pub mod socket;
 mod spec;
 mod subpath;
 mod view;
@@ -100,6 +101,8 @@ pub struct DockerRuntime {
     /// Statuses of this node's tasks; `None`: unknown.
     board: Option<Arc<Board>>,
     pins: Pins,
+    /// Socket that tasks get in place of the engine's; `None`: they get the engine's.
+    pub(crate) task_socket: Option<PathBuf>,
     host: Host,
 }
 
@@ -121,6 +124,7 @@ impl DockerRuntime {
             probes: Probes::default(),
             board: None,
             pins: Pins::default(),
+            task_socket: None,
             host: Host::default(),
         }
     }
@@ -386,6 +390,9 @@ impl Runtime for DockerRuntime {
             mut body,
             mut notes,
         } = spec::create_body(assignment, &self.owner, engine)?;
+        if let Some(swarm) = &self.task_socket {
+            socket::EngineSocket::new(self.client.path()).replace(&mut body, swarm);
+        }
         let expected = named::prepare(&self.client, assignment, &mut body).await?;
         let settings = self.client.settings().await?;
         settings.mount_files(&mut body, files)?;

@@ -116,7 +116,7 @@ impl Client {
 
     /// Opens a new connection to the engine.
     pub(super) async fn connect(&self) -> Result<UnixStream> {
-        let path = self.socket().trim_start_matches("unix://");
+        let path = super::socket::direct_path(self.path());
         UnixStream::connect(path).await.map_err(|e| self.broke(&e))
     }
 

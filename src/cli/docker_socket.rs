@@ -1,0 +1,96 @@
+//! `skep docker-socket`
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use skep_proto::{Error, Result};
+use tokio::net::UnixStream;
+
+use super::{CommandResult, Session};
+use crate::client::Target;
+use crate::daemon::docker_socket::{Link, task_socket};
+use crate::ui::Ui;
+
+/// Interval of checks whether the daemon has acted.
+const POLL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Make /var/run/docker.sock answer for the swarm as well as for the engine
+    ///
+    /// After this, docker commands on this host, and those with DOCKER_HOST=ssh://HOST, reach the
+    /// swarm. The engine is not restarted, and the same users have access as before. It lasts
+    /// across reboots; while the daemon is stopped, the path leads to the engine alone.
+    Link,
+    /// Give /var/run/docker.sock back to the engine
+    Unlink,
+    /// Print linked, unlinked, or pending if the link waits for the daemon or the engine
+    Status,
+}
+
+pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
+    let Target::Socket(local) = session.target()? else {
+        return Err(
+            Error::precondition("this command is about a host, and a context is in use")
+                .hint("run it on that host, as root, with --context default")
+                .into(),
+        );
+    };
+    let link = Link::load(&local)?;
+    let path = link.path().display();
+    let daemon_runs = answers(&task_socket(&local)).await;
+    match command {
+        Command::Link if !daemon_runs => {
+            return Err(Error::unavailable("this host's daemon is not running")
+                .hint("start it: systemctl start skep")
+                .into());
+        }
+        Command::Link => {
+            link.check()?;
+            let was_wanted = link.is_wanted();
+            link.set_wanted(true)?;
+            if let Err(error) = wait(&link, true, session.timeout()).await {
+                link.set_wanted(was_wanted)?;
+                return Err(error.into());
+            }
+            ui.status(&format!(
+                "{path} now answers for the swarm and the engine; the engine alone is at {}",
+                link.engine().display()
+            ));
+        }
+        Command::Unlink => {
+            link.set_wanted(false)?;
+            if !daemon_runs {
+                link.restore()?;
+            }
+            wait(&link, false, session.timeout()).await?;
+            ui.status(&format!("{path} no longer answers for the swarm"));
+        }
+        Command::Status => ui.line(match link.is_wanted() {
+            true if link.exists() && daemon_runs => "linked",
+            true => "pending",
+            false => "unlinked",
+        })?,
+    }
+    Ok(())
+}
+
+async fn answers(socket: &Path) -> bool {
+    UnixStream::connect(socket).await.is_ok()
+}
+
+/// Waits until the daemon has created or removed the link.
+async fn wait(link: &Link, exists: bool, timeout: Duration) -> Result<()> {
+    let start = Instant::now();
+    while link.exists() != exists {
+        if start.elapsed() > timeout {
+            return Err(Error::unavailable(format!(
+                "the daemon has not changed {} within {timeout:?}",
+                link.path().display()
+            ))
+            .hint("its log has the reason: journalctl -u skep"));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,256 @@
+//! The default path of Docker's socket as a symbolic link to the daemon. The engine's socket is renamed
+//! meanwhile, and keeps accepting connections, so the engine needs neither a restart nor a setting.
+//!
+//! `skep docker-socket` says whether the link is wanted, with a file in the data directory; the daemon
+//! acts on that.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use serde::{Deserialize, Serialize};
+use skep_proto::{Error, Result};
+use skep_worker::runtime::docker::socket::{
+    DEFAULT_PATHS, DISPLACED_NAME, LINKED_NAME, direct_path, is_same_file, socket_at,
+};
+
+use super::task_socket;
+use crate::daemon::Settings;
+
+/// The paths that the link involves.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Link {
+    /// Path of the link.
+    path: PathBuf,
+    /// The engine's configured socket, which is usually at that path.
+    engine: PathBuf,
+    /// File that exists while the link is wanted.
+    marker: PathBuf,
+}
+
+/// Returns the file in which a daemon tells the command line its paths.
+fn published(local: &Path) -> PathBuf {
+    task_socket(local).with_file_name("link.json")
+}
+
+fn failed(path: &Path, error: &io::Error) -> Error {
+    let failure = Error::precondition(format!("{}: {error}", path.display()));
+    match error.kind() {
+        ErrorKind::PermissionDenied => failure.hint("run this as root"),
+        _ => failure,
+    }
+}
+
+/// Removes a file that may be missing.
+fn remove(path: &Path) -> Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(path, &error)),
+        _ => Ok(()),
+    }
+}
+
+impl Link {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let marker = settings.data_dir.join("link-docker-socket");
+        Self {
+            path: DEFAULT_PATHS[0].into(),
+            engine: settings.engine_socket.clone(),
+            marker: std::path::absolute(&marker).unwrap_or(marker),
+        }
+    }
+
+    /// Writes the paths beside the local socket, for [`Self::load`].
+    pub(super) fn publish(&self, local: &Path) -> Result<()> {
+        let file = published(local);
+        let text = serde_json::to_vec(self).map_err(io::Error::other);
+        let written = text.and_then(|text| fs::write(&file, text));
+        written.map_err(|error| failed(&file, &error))
+    }
+
+    /// Removes the paths that an earlier daemon has published.
+    pub(super) fn withdraw(local: &Path) {
+        let _ = fs::remove_file(published(local));
+    }
+
+    /// Reads the paths of the daemon with this local socket.
+    pub fn load(local: &Path) -> Result<Self> {
+        let file = published(local);
+        let read = fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        read.map_err(|error: io::Error| match error.kind() {
+            ErrorKind::NotFound => Error::precondition(format!(
+                "no daemon at {} serves Docker's API",
+                local.display()
+            ))
+            .hint("start or restart the daemon, without docker-socket = \"off\""),
+            _ => failed(&file, &error),
+        })
+    }
+
+    /// Returns the path of the link.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the path of the daemon's socket that the link leads to.
+    pub(super) fn socket(&self) -> PathBuf {
+        self.path.with_file_name(LINKED_NAME)
+    }
+
+    /// Returns the path on which the engine itself answers.
+    pub fn engine(&self) -> PathBuf {
+        direct_path(&self.engine)
+    }
+
+    /// Returns whether the link is in place.
+    pub fn exists(&self) -> bool {
+        fs::read_link(&self.path).is_ok_and(|target| target == Path::new(LINKED_NAME))
+    }
+
+    /// Returns whether the daemon is to keep the link in place.
+    pub fn is_wanted(&self) -> bool {
+        self.marker.exists()
+    }
+
+    /// Records whether the daemon is to keep the link in place, also after a reboot.
+    pub fn set_wanted(&self, is_wanted: bool) -> Result<()> {
+        match is_wanted {
+            true => fs::File::create(&self.marker)
+                .and_then(|file| file.sync_all())
+                .map_err(|error| failed(&self.marker, &error)),
+            false => remove(&self.marker),
+        }
+    }
+
+    /// Fails unless the link would replace the engine's socket, or nothing that is in use.
+    pub fn check(&self) -> Result<()> {
+        let (path, configured) = (self.path.display(), self.engine.display());
+        if self.engine.ends_with(DISPLACED_NAME) {
+            return Err(Error::precondition(format!(
+                "the link needs the name of the engine's socket {configured} for itself"
+            ))
+            .hint("give the engine's socket another name"));
+        }
+        let Some(engine) = socket_at(&self.engine()) else {
+            return Err(
+                Error::precondition(format!("there is no Docker Engine at {configured}"))
+                    .hint("start it: systemctl start docker"),
+            );
+        };
+        match socket_at(&direct_path(&self.path)) {
+            Some(found) if !is_same_file(&found, &engine) => Err(Error::precondition(format!(
+                "{path} is another socket than that of this node's engine, {configured}"
+            ))
+            .hint("leave it as it is and set DOCKER_HOST, or remove it if it is not in use")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Puts the link in place. The path leads to a socket at all times.
+    pub(super) fn create(&self) -> Result<()> {
+        self.check()?;
+        let displaced = self.path.with_file_name(DISPLACED_NAME);
+        remove(&displaced)?;
+        // The engine creates a folder for a missing mount source.
+        let _ = fs::remove_dir(&self.path);
+        let created = match fs::symlink_metadata(&self.path) {
+            Err(_) => symlink(LINKED_NAME, &self.path),
+            Ok(found) if found.is_dir() => Err(ErrorKind::DirectoryNotEmpty.into()),
+            Ok(_) => symlink(LINKED_NAME, &displaced).and_then(|()| {
+                let exchange = RenameFlags::RENAME_EXCHANGE;
+                renameat2(AT_FDCWD, &displaced, AT_FDCWD, &self.path, exchange)
+                    .map_err(io::Error::from)
+            }),
+        };
+        created.map_err(|error| failed(&self.path, &error))
+    }
+
+    /// Puts back what the link has replaced, and removes the daemon's socket.
+    pub fn restore(&self) -> Result<()> {
+        if self.exists()
+            && let Err(error) = fs::rename(self.path.with_file_name(DISPLACED_NAME), &self.path)
+        {
+            if error.kind() != ErrorKind::NotFound {
+                return Err(failed(&self.path, &error));
+            }
+            // Either nothing was replaced, or another process has just put it back.
+            if self.exists() {
+                remove(&self.path)?;
+            }
+        }
+        remove(&self.socket())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::{UnixListener, UnixStream};
+
+    use super::*;
+
+    fn link(run: &Path, engine: &str) -> Link {
+        Link {
+            path: run.join("docker.sock"),
+            engine: run.join(engine),
+            marker: run.join("marker"),
+        }
+    }
+
+    #[track_caller]
+    fn assert_reaches(path: &Path, listener: &UnixListener) {
+        let _client = UnixStream::connect(path).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        listener.accept().unwrap();
+    }
+
+    #[test]
+    fn the_engine_stays_reachable_and_gets_its_path_back() {
+        let run = tempfile::tempdir().unwrap();
+        let link = link(run.path(), "docker.sock");
+        let daemon = UnixListener::bind(link.socket()).unwrap();
+        assert!(
+            link.create()
+                .unwrap_err()
+                .message
+                .contains("no Docker Engine")
+        );
+        let mut engine = None;
+        // The second time, the engine has restarted and replaced the link.
+        for _ in 0..2 {
+            remove(link.path()).unwrap();
+            let engine = engine.insert(UnixListener::bind(link.path()).unwrap());
+            assert_reaches(&link.engine(), engine);
+            link.create().unwrap();
+            assert!(link.exists());
+            assert_reaches(link.path(), &daemon);
+            assert_reaches(&link.engine(), engine);
+        }
+        for _ in 0..2 {
+            link.restore().unwrap();
+            assert_reaches(link.path(), engine.as_ref().unwrap());
+            assert_eq!(fs::read_dir(run.path()).unwrap().count(), 1);
+        }
+    }
+
+    #[test]
+    fn an_engine_at_another_path_is_left_alone_and_so_is_another_program() {
+        let run = tempfile::tempdir().unwrap();
+        let link = link(run.path(), "elsewhere.sock");
+        let engine = UnixListener::bind(&link.engine).unwrap();
+        let daemon = UnixListener::bind(link.socket()).unwrap();
+        fs::create_dir(link.path()).unwrap();
+        link.create().unwrap();
+        assert_reaches(link.path(), &daemon);
+        assert_reaches(&link.engine(), &engine);
+        link.restore().unwrap();
+        let other = UnixListener::bind(link.path()).unwrap();
+        assert!(
+            link.create()
+                .unwrap_err()
+                .message
+                .contains("another socket")
+        );
+        assert_reaches(link.path(), &other);
+    }
+}

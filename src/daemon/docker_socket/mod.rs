@@ -1,0 +1,192 @@
+//! Sockets that stand in for the engine's: one that tasks get when they mount the engine's, and on
+//! request the default path of Docker's clients ([`link`]). [`remount`] keeps them working in running
+//! containers.
+//!
+//! Invariant: a stand-in is open to those who can open the engine's socket, and to nobody else.
+
+mod link;
+mod namespace;
+mod remount;
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_proto::{Error, Result};
+pub(crate) use skep_worker::runtime::docker::socket::direct_path;
+use skep_worker::runtime::docker::socket::socket_at;
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+pub(crate) use self::link::Link;
+use super::{Settings, socket};
+use crate::docker::{self, Listener, Router};
+
+/// Interval of checks whether the engine has a new socket, and whether the link is wanted.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Returns the path of the socket for tasks, given that of the local socket. Its folder is closed to
+/// the host's users.
+pub(crate) fn task_socket(local: &Path) -> PathBuf {
+    local.with_extension("tasks").join("docker.sock")
+}
+
+/// Returns the socket for tasks, unless it is off or [`start`] could not bind it.
+pub(super) fn served(settings: &Settings) -> Option<PathBuf> {
+    let path = std::path::absolute(task_socket(&settings.socket)).ok()?;
+    socket_at(&path).map(|_| path)
+}
+
+/// Serves the stand-ins until `shutdown`. The returned Tokio task ends once the engine has its path back.
+pub(super) async fn start(
+    settings: &Settings,
+    router: Arc<Router>,
+    shutdown: CancellationToken,
+) -> JoinHandle<()> {
+    let (changed, changes) = watch::channel(());
+    let mut stand_ins = StandIns {
+        link: Link::new(settings),
+        engine: settings.engine_socket.clone(),
+        router,
+        for_tasks: None,
+        linked: None,
+        seen: None,
+        problem: None,
+        changed,
+    };
+    // A daemon that was killed has left its link.
+    if stand_ins.link.exists() && UnixStream::connect(stand_ins.link.socket()).await.is_err() {
+        let restored = stand_ins.link.restore();
+        stand_ins.report(restored);
+    }
+    Link::withdraw(&settings.socket);
+    let _ = fs::remove_file(task_socket(&settings.socket));
+    if settings.docker_socket.is_some()
+        && let Err(error) = stand_ins.open(&settings.socket, shutdown.clone()).await
+    {
+        tracing::warn!(%error, "tasks that mount Docker's socket get the engine without the swarm");
+    }
+    stand_ins.check().await;
+    let remounter = remount::Remounter::new(settings, stand_ins.for_tasks.clone());
+    let remounting = shutdown.clone();
+    tokio::spawn(remounting.run_until_cancelled_owned(remounter.run(changes)));
+    tokio::spawn(stand_ins.run(shutdown))
+}
+
+struct StandIns {
+    link: Link,
+    engine: PathBuf,
+    router: Arc<Router>,
+    for_tasks: Option<PathBuf>,
+    /// Serves the socket behind the link until it is dropped.
+    linked: Option<DropGuard>,
+    /// Inode, time of creation, mode and group of the engine's socket at the last check.
+    seen: Option<(u64, i64, u32, u32)>,
+    /// Error of the last check, which is logged once.
+    problem: Option<String>,
+    /// Signals that a path leads to another socket than before.
+    changed: watch::Sender<()>,
+}
+
+impl StandIns {
+    /// Binds and serves the socket for tasks.
+    async fn open(&mut self, local: &Path, shutdown: CancellationToken) -> Result<()> {
+        let path = task_socket(local);
+        let failed = |error: io::Error| Error::precondition(format!("{}: {error}", path.display()));
+        let path = std::path::absolute(&path).map_err(failed)?;
+        if let Some(folder) = path.parent() {
+            fs::create_dir_all(folder).map_err(failed)?;
+            fs::set_permissions(folder, Permissions::from_mode(0o700)).map_err(failed)?;
+        }
+        self.serve(&path, shutdown).await?;
+        self.for_tasks = Some(path);
+        let published = self.link.publish(local);
+        self.report(published);
+        Ok(())
+    }
+
+    async fn serve(&self, path: &Path, until: CancellationToken) -> Result<()> {
+        let listener = Listener::Socket(socket::bind("docker-socket", path, None).await?);
+        self.copy_access(path);
+        tokio::spawn(docker::serve(listener, self.router.clone(), until));
+        Ok(())
+    }
+
+    /// Gives a socket the group and mode of the engine's. Those of an engine that runs as another user
+    /// are not copied, because its users do not control the host.
+    fn copy_access(&self, path: &Path) {
+        let engine = socket_at(&direct_path(&self.engine));
+        if let Some(engine) = engine.filter(|e| e.uid() == nix::unistd::geteuid().as_raw())
+            && let Err(error) = chown(path, None, Some(engine.gid()))
+                .and_then(|()| fs::set_permissions(path, engine.permissions()))
+        {
+            tracing::warn!(%error, path = %path.display(), "cannot set a socket's group and mode");
+        }
+    }
+
+    async fn run(mut self, shutdown: CancellationToken) {
+        let pause = || shutdown.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL));
+        while pause().await.is_some() {
+            self.check().await;
+        }
+        // Docker's clients keep working without the daemon.
+        let restored = self.unlink();
+        self.report(restored);
+    }
+
+    async fn check(&mut self) {
+        let engine = socket_at(&direct_path(&self.engine));
+        let seen = engine.map(|file| (file.ino(), file.mtime_nsec(), file.mode(), file.gid()));
+        if seen != self.seen {
+            self.seen = seen;
+            let linked = self.linked.as_ref().map(|_| self.link.socket());
+            for path in self.for_tasks.iter().chain(&linked) {
+                self.copy_access(path);
+            }
+            self.changed.send_replace(());
+        }
+        let result = match self.for_tasks.is_some() && self.link.is_wanted() {
+            // An engine that starts replaces whatever is at its path.
+            true if seen.is_none() => Ok(()),
+            true => self.keep_linked().await,
+            false => self.unlink(),
+        };
+        self.report(result);
+    }
+
+    async fn keep_linked(&mut self) -> Result<()> {
+        if self.linked.is_none() {
+            let until = CancellationToken::new();
+            self.serve(&self.link.socket(), until.clone()).await?;
+            self.linked = Some(until.drop_guard());
+        }
+        if !self.link.exists() {
+            self.link.create()?;
+            tracing::info!(path = %self.link.path().display(), "linked to the swarm");
+            self.changed.send_replace(());
+        }
+        Ok(())
+    }
+
+    fn unlink(&mut self) -> Result<()> {
+        if self.linked.is_some() {
+            self.link.restore()?;
+            self.linked = None;
+            self.changed.send_replace(());
+        }
+        Ok(())
+    }
+
+    fn report(&mut self, result: Result<()>) {
+        let problem = result.err().map(|error| error.to_string());
+        if let Some(error) = problem.as_ref().filter(|_| problem != self.problem) {
+            tracing::warn!(%error, "cannot change the link at Docker's default socket");
+        }
+        self.problem = problem;
+    }
+}
