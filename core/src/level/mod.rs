@@ -49,6 +49,12 @@ fn of(field: &FieldDescriptor) -> u32 {
     level.copied().unwrap_or(LEVEL)
 }
 
+/// Returns the level that a text needs in a field called `cron`: older managers would never run a
+/// schedule of several expressions.
+fn of_cron(text: &[u8]) -> u32 {
+    if text.contains(&b';') { 3 } else { 1 }
+}
+
 fn short(message: &str) -> &str {
     message.strip_prefix("skep.v1.").unwrap_or(message)
 }
@@ -132,7 +138,12 @@ fn remove(message: &mut DynamicMessage, above: u32, path: &str, newer: &mut Vec<
             path => format!("{path}.{}", field.name()),
         };
         // The entries of a map are messages of their own, and as old as the map.
-        let level = of(&field);
+        let mut level = of(&field);
+        if field.name() == "cron"
+            && let Some(text) = message.get_field(&field).as_str()
+        {
+            level = level.max(of_cron(text.as_bytes()));
+        }
         if level > above {
             message.clear_field(&field);
             newer.push(Newer { level, path });

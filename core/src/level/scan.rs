@@ -6,11 +6,12 @@ use std::sync::LazyLock;
 
 use prost_reflect::{Kind, MessageDescriptor};
 
-use super::of;
+use super::{of, of_cron};
 use crate::dry_run::POOL;
 
 struct Field {
     level: u32,
+    is_cron: bool,
     /// Name of the message that the field holds.
     message: Option<String>,
 }
@@ -37,6 +38,7 @@ fn fields(message: &MessageDescriptor) -> BTreeMap<u64, Field> {
             } else {
                 of(&field)
             },
+            is_cron: field.name() == "cron",
             message: inner,
         };
         (field.number().into(), known)
@@ -65,6 +67,9 @@ pub fn highest(message: &str, mut bytes: &[u8]) -> Option<u32> {
         };
         let (content, rest) = bytes.split_at_checked(length)?;
         bytes = rest;
+        if field.is_cron {
+            highest = highest.max(of_cron(content));
+        }
         if let Some(inner) = &field.message {
             highest = highest.max(self::highest(inner, content)?);
         }

@@ -93,6 +93,17 @@ fn a_field_is_above_the_levels_before_it() {
 }
 
 #[test]
+fn a_schedule_of_several_expressions_needs_level_3() {
+    let needs = |cron: &str| {
+        let mut job = spec("report");
+        job.schedule.get_or_insert_default().cron = cron.to_owned();
+        needed(&write(create(job)), 2).map(|newer| newer.level)
+    };
+    assert_eq!(needs("@daily"), None);
+    assert_eq!(needs("@daily; 0 15 * * *"), Some(3));
+}
+
+#[test]
 fn the_highest_level_is_found_without_decoding() {
     let highest = |message: &Node| scan::highest("skep.v1.Node", &message.encode_to_vec());
     let mut node = crate::testing::node("n1");

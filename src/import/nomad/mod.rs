@@ -2,6 +2,7 @@
 
 mod files;
 mod fill;
+mod periodic;
 mod scaling;
 mod task;
 mod types;
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use skep_proto::{Error, Result};
 
 use super::file::{
-    Attachment, Dependency, File, Placement, Preference, Restart, Rollout, Schedule, Service, Text,
+    Attachment, Dependency, File, Placement, Preference, Restart, Rollout, Service, Text,
 };
 use super::remarks::Remarks;
 use super::{Imported, read, units};
@@ -88,7 +89,7 @@ impl Import {
             _ => base.deploy.replicas = Some(count),
         }
         let is_job = base.deploy.mode.ends_with("-job");
-        base.skep.schedule = schedule(job);
+        base.skep.schedule = periodic::schedule(job, &mut self.remarks);
         base.skep.priority = job
             .priority
             .filter(|priority| *priority != PRIORITY)
@@ -263,26 +264,6 @@ fn attribute(text: &str) -> Option<String> {
         _ => return None,
     };
     Some(key.to_owned())
-}
-
-fn schedule(job: &Job) -> Option<Schedule> {
-    let periodic = job.periodic.as_ref()?;
-    let cron = match &*periodic.spec {
-        "" => periodic.specs.first().cloned().unwrap_or_default(),
-        _ => periodic.spec.clone(),
-    };
-    Some(Schedule {
-        cron: cron.into(),
-        timezone: (&periodic.time_zone).into(),
-        concurrency: if *periodic.prohibit_overlap {
-            "forbid"
-        } else {
-            "allow"
-        }
-        .into(),
-        suspended: *periodic.enabled == Some(false),
-        ..Schedule::default()
-    })
 }
 
 /// Converts a restart policy of Nomad.

@@ -309,11 +309,24 @@ fn what_a_conversion_does_not_ask_for_is_told() {
             "emptyDir.sizeLimit is left out: volumes have no limit",
         );
     }
-    let job = serde_json::json!({"Job": {"ID": "j", "TaskGroups": [{
-        "Name": "g", "Tasks": [{"Name": "t", "Driver": "docker", "Config": {"image": "x"}}],
-    }], "Periodic": {"Specs": ["@daily", "@weekly"]}}});
-    assert_said(
-        &remarks(System::Nomad, &job.to_string()),
-        "Periodic.Specs is left out",
+}
+
+#[test]
+fn every_cron_expression_of_a_periodic_job_is_imported() {
+    let import = |specs: &[&str]| {
+        let job = serde_json::json!({"Job": {"ID": "j", "Type": "batch", "TaskGroups": [{
+            "Name": "g", "Tasks": [{"Name": "t", "Driver": "docker", "Config": {"image": "x"}}],
+        }], "Periodic": {"Specs": specs}}});
+        super::shown(System::Nomad, &job.to_string())
+    };
+    // Nomad's sixth field is the year, and its seventh puts the second in front.
+    let file = import(&["@daily", "*/15 3 * * * *", "30 0 15 * * * *"]);
+    assert!(
+        file.contains("@daily; */15 3 * * *; 30 0 15 * * *"),
+        "{file}"
     );
+    assert!(!file.contains("job j:"), "{file}");
+    let file = import(&["0 3 * * * 2031", "0 3 L * *", "0 3 * jul wed"]);
+    assert!(file.contains("every year, not only in 2031"), "{file}");
+    assert_eq!(file.matches("has L, W or #").count(), 1, "{file}");
 }

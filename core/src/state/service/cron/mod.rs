@@ -13,10 +13,13 @@ use fields::Fields;
 /// Maximum changes of a zone's UTC offset that the search for the next due time steps over.
 const CHANGES_MAX: usize = 50;
 
-/// A cron expression in a time zone.
+/// Maximum number of expressions in a schedule.
+const EXPRESSIONS_MAX: usize = 32;
+
+/// Cron expressions in a time zone.
 #[derive(Debug, Clone)]
 pub struct Timetable {
-    fields: Fields,
+    expressions: Vec<Fields>,
     zone: TimeZone,
 }
 
@@ -36,12 +39,18 @@ pub fn zone_name(name: &str) -> Option<&'static str> {
 
 impl Timetable {
     /// Parses a schedule. `cron`: five fields, six with seconds in front, or a shorthand such
-    /// as `@daily`; `zone`: an IANA name, empty for UTC.
+    /// as `@daily`, or several of these with `;` between them; `zone`: an IANA name, empty
+    /// for UTC.
     ///
     /// # Errors
     /// If either cannot be parsed, or no date ever matches.
     pub fn parse(cron: &str, zone: &str) -> Result<Self, Unreadable> {
-        let fields = Fields::parse(cron).map_err(Unreadable::Cron)?;
+        if cron.split(';').count() > EXPRESSIONS_MAX {
+            let why = format!("has more than {EXPRESSIONS_MAX} expressions");
+            return Err(Unreadable::Cron(why));
+        }
+        let expressions: Result<_, _> = cron.split(';').map(Fields::parse).collect();
+        let expressions = expressions.map_err(Unreadable::Cron)?;
         let zone = if zone.is_empty() {
             TimeZone::UTC
         } else {
@@ -49,8 +58,9 @@ impl Timetable {
                 .and_then(|(name, data)| TimeZone::tzif(name, data).ok())
                 .ok_or(Unreadable::Zone)?
         };
-        let timetable = Self { fields, zone };
-        if timetable.next(0).is_none() {
+        let timetable = Self { expressions, zone };
+        let never = |fields: &Fields| timetable.next_by(fields, 0).is_none();
+        if timetable.expressions.iter().any(never) {
             return Err(Unreadable::Cron("names a day that never comes".to_owned()));
         }
         Ok(timetable)
@@ -62,20 +72,25 @@ impl Timetable {
     /// at its end. If clocks go back, runs at given hours happen in the first of the repeated
     /// hours only; runs due every hour follow elapsed time.
     pub fn next(&self, after: Nanos) -> Option<Nanos> {
+        let due = |fields: &Fields| self.next_by(fields, after);
+        self.expressions.iter().filter_map(due).min()
+    }
+
+    fn next_by(&self, fields: &Fields, after: Nanos) -> Option<Nanos> {
         let after = Timestamp::from_nanosecond(i128::from(after)).ok()?;
-        let due = if self.fields.every_hour() {
-            self.next_real(after)
+        let due = if fields.every_hour() {
+            self.next_real(fields, after)
         } else {
-            self.next_civil(after)
+            self.next_civil(fields, after)
         }?;
         i64::try_from(due.as_nanosecond()).ok()
     }
 
     /// Computes the next due time by local time.
-    fn next_civil(&self, after: Timestamp) -> Option<Timestamp> {
+    fn next_civil(&self, fields: &Fields, after: Timestamp) -> Option<Timestamp> {
         let mut from = next_second(self.zone.to_datetime(after))?;
         for _ in 0..CHANGES_MAX {
-            let civil = self.fields.next(from)?;
+            let civil = fields.next(from)?;
             let due = match self.zone.to_ambiguous_timestamp(civil).offset() {
                 AmbiguousOffset::Unambiguous { offset } => at(offset, civil)?,
                 AmbiguousOffset::Fold { before, .. } => at(before, civil)?,
@@ -94,12 +109,12 @@ impl Timetable {
 
     /// Computes the next due time by elapsed time, from one change of the UTC offset to the
     /// next.
-    fn next_real(&self, after: Timestamp) -> Option<Timestamp> {
+    fn next_real(&self, fields: &Fields, after: Timestamp) -> Option<Timestamp> {
         let mut offset = self.zone.to_offset(after);
         let mut from = next_second(offset.to_datetime(after))?;
         let mut since = after;
         for _ in 0..CHANGES_MAX {
-            let due = at(offset, self.fields.next(from)?)?;
+            let due = at(offset, fields.next(from)?)?;
             match self.zone.following(since).next() {
                 Some(change) if change.timestamp() <= due => {
                     since = change.timestamp();

@@ -51,6 +51,26 @@ fn five_fields_and_words() {
 }
 
 #[test]
+fn several_expressions_are_due_in_turn_and_once_where_they_meet() {
+    assert_eq!(
+        due(
+            "30 3 * * *; 0 0 * * sun;@monthly",
+            "",
+            "2026-01-31T00:00:00Z",
+            3
+        ),
+        [
+            "01-31 03:30:00 UTC",
+            "02-01 00:00:00 UTC",
+            "02-01 03:30:00 UTC"
+        ]
+    );
+    for cron in ["@daily;", "@daily; 0 0 30 2 *", &["@daily"; 33].join(";")] {
+        assert!(Timetable::parse(cron, "").is_err(), "{cron}");
+    }
+}
+
+#[test]
 fn six_fields_begin_with_the_second() {
     assert_eq!(
         due("*/30 * * * * *", "", "2026-01-30T10:07:30Z", 2),
