@@ -209,6 +209,10 @@ fn pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 let text = item
                     .scalar()
                     .ok_or_else(|| unlike(item, "KEY=value", &place.item(i)))?;
+                // An item such as `${TLS:+secure=true}` may interpolate to nothing.
+                if text.is_empty() {
+                    continue;
+                }
                 let (key, value) = match text.split_once('=') {
                     Some((key, value)) => (key, Value::Text(value.to_owned())),
                     None => (text, Value::Null),
@@ -251,9 +255,9 @@ fn scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node>
             "false" | "no" | "off" | "n" | "0" => Value::Plain("false".into()),
             _ => return Err(place.wrong(&node.at, format!("expected {wanted}, not {text:?}"))),
         },
-        Shape::Integer => match text.trim().parse::<i64>() {
-            Ok(number) => Value::Plain(number.to_string()),
-            Err(_) => return Err(place.wrong(&node.at, format!("expected {wanted}, not {text:?}"))),
+        Shape::Integer => match integer(text.trim()) {
+            Some(number) => Value::Plain(number.to_string()),
+            None => return Err(place.wrong(&node.at, format!("expected {wanted}, not {text:?}"))),
         },
         Shape::Number => match text.trim().parse::<f64>() {
             Ok(number) if number.is_finite() => Value::Plain(number.to_string()),
@@ -262,6 +266,16 @@ fn scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node>
         _ => Value::Text(text.to_owned()),
     };
     Ok(Node::new(value, &node.at))
+}
+
+/// Parses a whole number in one of YAML's spellings, such as `65_536`, `0x10` or `2.0`.
+fn integer(text: &str) -> Option<i64> {
+    let text = text.replace('_', "");
+    match text.split_at_checked(2) {
+        Some(("0x", digits)) => i64::from_str_radix(digits, 16).ok(),
+        Some(("0o", digits)) => i64::from_str_radix(digits, 8).ok(),
+        _ => text.strip_suffix(".0").unwrap_or(&text).parse().ok(),
+    }
 }
 
 /// Whether `text` is a repository or archive URL, which Docker fetches, not a local path.

@@ -1,11 +1,12 @@
 //! Expands short forms of values to long ones, one function for each.
 
 use super::canonical::ValuePosition;
-use super::tree::{At, Map, Node, Value};
+use super::tree::{Map, Node, Over, Value};
 use crate::parse;
 use crate::suggest;
 use skep_proto::Result;
 use skep_proto::names::Words;
+use skep_proto::v1::PortConfig;
 
 /// Options that may follow a mount's target.
 const MOUNT_WORDS: &[&str] = &[
@@ -69,6 +70,13 @@ fn under(node: &Node, key: &str) -> Node {
     }
 }
 
+/// Drops empty strings, which unset variables leave behind.
+pub fn without_empty(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    let mut items = node.as_seq().map_or_else(|| vec![node.clone()], Vec::from);
+    items.retain(|item| item.scalar() != Some(""));
+    Ok(Node::new(Value::Seq(items), &node.at))
+}
+
 /// Parses permission bits. `0440` and `"0440"` are octal; `288` is decimal, as YAML reads it.
 pub fn mode(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let text = scalar(node, "an octal mode such as 0440", place)?;
@@ -94,7 +102,6 @@ pub fn mode(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
 
 /// Expands the list `[db]` to a mapping in which `db` has the condition `service_started`.
 pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
-    let condition = |at: &At| Node::text("service_started", at);
     let mut long = Map::new();
     match &node.value {
         Value::Seq(items) => {
@@ -102,7 +109,7 @@ pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 let name = scalar(item, "the name of a service", place)?;
                 let entry = Node::map(
                     [
-                        ("condition", Some(condition(&item.at))),
+                        ("condition", Some(Node::text("service_started", &item.at))),
                         ("required", Some(Node::plain(true, &item.at))),
                     ],
                     &item.at,
@@ -110,22 +117,8 @@ pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 long.insert(name.to_owned(), entry);
             }
         }
-        Value::Map(entries) => {
-            for (name, entry) in entries {
-                let mut entry = entry.clone();
-                if entry.is_null() {
-                    entry.value = Value::Map(Map::new());
-                }
-                if let Value::Map(keys) = &mut entry.value {
-                    let at = entry.at.clone();
-                    keys.entry("condition".into())
-                        .or_insert_with(|| condition(&at));
-                    let required = || Node::plain(true, &at);
-                    keys.entry("required".into()).or_insert_with(required);
-                }
-                long.insert(name.clone(), entry);
-            }
-        }
+        // Its defaults are filled in after merging, so that they override nothing.
+        Value::Map(_) => return Ok(node.clone()),
         _ => {
             let message = format!(
                 "expected a list or mapping of services, not {}",
@@ -143,29 +136,42 @@ pub fn extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     match &node.value {
         Value::Map(entries) => {
             for (host, entry) in entries {
+                if entry.over != Over::Merge {
+                    // Removes the host's addresses from the overridden list.
+                    let mut reset = Node::text(host.as_str(), &entry.at);
+                    reset.over = Over::Remove;
+                    long.push(reset);
+                }
+                if entry.over == Over::Remove {
+                    continue;
+                }
                 let ips: Vec<&Node> = match entry.as_seq() {
                     Some(ips) => ips.iter().collect(),
                     None => vec![entry],
                 };
                 for ip in ips {
                     let ip_text = scalar(ip, "an address", &place.key(host))?;
-                    long.push(Node::text(format!("{host}={ip_text}"), &ip.at));
+                    long.push(host_entry(host, ip_text, ip));
                 }
             }
         }
         Value::Seq(items) => {
             for (i, item) in items.iter().enumerate() {
                 let text = scalar(item, "host=ip", &place.item(i))?;
-                let text = match text.contains('=') {
-                    true => text.to_owned(),
-                    false => text.replacen(':', "=", 1),
-                };
-                long.push(Node::text(text, &item.at));
+                let parts = text.split_once('=').or_else(|| text.split_once(':'));
+                long.push(
+                    parts.map_or_else(|| item.clone(), |(host, ip)| host_entry(host, ip, item)),
+                );
             }
         }
         _ => return Err(place.wrong(&node.at, "expected a mapping, or a list of host=ip")),
     }
     Ok(Node::new(Value::Seq(long), &node.at))
+}
+
+fn host_entry(host: &str, ip: &str, written: &Node) -> Node {
+    let ip = ip.trim_start_matches('[').trim_end_matches(']');
+    Node::text(format!("{host}={ip}"), &written.at)
 }
 
 /// Expands `all` to a reservation of all GPUs of the node.
@@ -207,7 +213,17 @@ pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 if !entries.contains_key("target") {
                     return Err(place.wrong(&item.at, "target is missing"));
                 }
-                long.push(Node::new(Value::Map(entries), &item.at));
+                let published = item.get_text("published").unwrap_or_default();
+                match parse::port(published) {
+                    Ok(range) if published.contains('-') => {
+                        for port in range {
+                            let published = Node::text(port.target_port.to_string(), &item.at);
+                            entries.insert("published".into(), published);
+                            long.push(Node::new(Value::Map(entries.clone()), &item.at));
+                        }
+                    }
+                    _ => long.push(Node::new(Value::Map(entries), &item.at)),
+                }
                 continue;
             }
             (_, Some(text)) => text,
@@ -220,7 +236,7 @@ pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
             ));
         }
         let written = parse::address_of(text);
-        for port in parse::port(text).map_err(|e| place.wrong(&item.at, e))? {
+        for port in short_port(text).map_err(|e| place.wrong(&item.at, e))? {
             let address = [written, &port.bind].into_iter().find(|ip| !ip.is_empty());
             let published = (port.published_port > 0)
                 .then(|| Node::text(port.published_port.to_string(), &item.at));
@@ -240,6 +256,30 @@ pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         }
     }
     Ok(Node::new(Value::Seq(long), &node.at))
+}
+
+/// Parses a port as `--publish` does, and also `0:80`, `80:80/` and `8000-8002:80`, which publishes
+/// every port of the range, as Docker Swarm does.
+fn short_port(text: &str) -> parse::Parsed<Vec<PortConfig>> {
+    let text = text.strip_suffix('/').unwrap_or(text);
+    let Some((front, target)) = text.rsplit_once(':').filter(|_| !text.contains('=')) else {
+        return parse::port(text);
+    };
+    let (address, published) = front.rsplit_once(':').unwrap_or(("", front));
+    if published == "0" {
+        return parse::port(&format!("{address}::{target}"));
+    }
+    if !published.contains('-') || target.contains('-') {
+        return parse::port(text);
+    }
+    let mut ports = Vec::new();
+    for one in parse::port(published)? {
+        ports.extend(parse::port(&format!(
+            "{address}:{}:{target}",
+            one.target_port
+        ))?);
+    }
+    Ok(ports)
 }
 
 /// Parses a mount such as `data:/data:ro`, `./conf:/etc/app` or `/cache`.
@@ -285,7 +325,7 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         let text = || Node::text(word, at);
         match word {
             "ro" => read_only = Some(Node::plain(true, at)),
-            "rw" => {}
+            "rw" => read_only = None,
             "z" | "Z" => {
                 bind.insert("selinux".into(), text());
             }
@@ -334,39 +374,5 @@ pub fn device(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
             ("permissions", some(device.permissions)),
         ],
         &node.at,
-    ))
-}
-
-/// Returns a mount's identity for merging: its target.
-pub fn target_of_mount(item: &Node) -> Option<String> {
-    item.get_text("target").map(str::to_owned)
-}
-
-/// Returns a secret's or config's identity for merging: its target, else its source.
-pub fn target_of_file(item: &Node) -> Option<String> {
-    let target = item.get_text("target").or_else(|| item.get_text("source"));
-    target.map(str::to_owned)
-}
-
-/// Returns a device's identity for merging: its target, else its source.
-pub fn target_of_device(item: &Node) -> Option<String> {
-    let target = item.get_text("target").or_else(|| item.get_text("source"));
-    target.map(str::to_owned)
-}
-
-/// Returns an environment file's identity for merging: its path.
-pub fn path_of_env_file(item: &Node) -> Option<String> {
-    item.get_text("path").map(str::to_owned)
-}
-
-/// Returns a port's identity for merging: host address, published port, target and protocol.
-pub fn port(item: &Node) -> Option<String> {
-    let part = |key| item.get_text(key).unwrap_or_default();
-    Some(format!(
-        "{}:{}:{}/{}",
-        part("host_ip"),
-        part("published"),
-        part("target"),
-        part("protocol")
     ))
 }

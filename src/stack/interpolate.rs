@@ -1,5 +1,6 @@
 //! Variable interpolation: `$NAME`, `${NAME}`, and the operators `:-` `-` `:?` `?` `:+` `+`. Their
-//! operand may contain variables; `$$` is a literal dollar sign.
+//! operand may contain variables and pairs of braces. `$$` is a literal dollar sign, and so is a `$`
+//! that begins no name.
 
 use std::collections::BTreeSet;
 
@@ -88,12 +89,11 @@ fn filled(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<Str
         } else {
             let (name, after) = name(after);
             if name.is_empty() {
-                return Err(format!(
-                    "{text:?}: no name follows a dollar sign; $$ is a dollar sign"
-                ));
+                out.push('$');
+            } else {
+                let found = variables.find(name)?;
+                out.push_str(&found.unwrap_or_else(|| variables.nothing(name)));
             }
-            let found = variables.find(name)?;
-            out.push_str(&found.unwrap_or_else(|| variables.nothing(name)));
             rest = after;
         }
     }
@@ -101,24 +101,22 @@ fn filled(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<Str
     Ok(out)
 }
 
-/// Splits at the closing brace, which is dropped.
+/// Splits at the closing brace, which is dropped. Braces pair up, as in `${A:-{"n":1}}`. If one has
+/// no partner, the last brace before the next variable closes, or else the last of all.
 fn braced(text: &str) -> Option<(&str, &str)> {
     let mut open = 1_usize;
-    let mut dollar = false;
-    for (at, c) in text.char_indices() {
-        match c {
-            '{' if dollar => open += 1,
-            '}' => {
-                open -= 1;
-                if open == 0 {
-                    return Some((text.get(..at)?, text.get(at + 1..)?));
-                }
-            }
+    let paired = text.bytes().position(|byte| {
+        match byte {
+            b'{' => open += 1,
+            b'}' => open -= 1,
             _ => {}
         }
-        dollar = c == '$' && !dollar;
-    }
-    None
+        open == 0
+    });
+    let end = paired
+        .or_else(|| text.split("${").next()?.rfind('}'))
+        .or_else(|| text.rfind('}'))?;
+    Some((text.get(..end)?, text.get(end + 1..)?))
 }
 
 fn name(text: &str) -> (&str, &str) {
@@ -132,17 +130,14 @@ fn name(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-/// Whether the text has a dollar sign that begins neither a variable nor `$$`.
-fn has_bare_dollar(text: &str) -> bool {
-    let mut rest = text;
-    while let Some((_, after)) = rest.split_once('$') {
-        rest = match after.strip_prefix(['$', '{']) {
-            Some(after) => after,
-            None if name(after).0.is_empty() => return true,
-            None => after,
-        };
-    }
-    false
+/// Whether the text is an unescaped password hash, such as `$2y$05$Kq…` or `admin:$apr1$7dk$Hz…`.
+fn is_password_hash(text: &str) -> bool {
+    let fields: Vec<&str> = text.split('$').skip(1).collect();
+    let is_part = |c: char| c.is_ascii_alphanumeric() || "./+=,:@_-".contains(c);
+    let is_field = |field: &&str| !field.is_empty() && field.chars().all(is_part);
+    fields.len() > 1
+        && fields.iter().all(is_field)
+        && fields.iter().any(|field| name(field).0.is_empty())
 }
 
 fn expression(inside: &str, variables: &mut Variables<'_>, depth: usize) -> Result<String, String> {
@@ -160,9 +155,8 @@ fn expression(inside: &str, variables: &mut Variables<'_>, depth: usize) -> Resu
     match (chars.next(), found) {
         (None, found) if !empty_too => Ok(found.unwrap_or_else(|| variables.nothing(name))),
         (Some('-'), Some(found)) | (Some('?'), Some(found)) => Ok(found),
-        // Takes a default with a bare `$` literally, because stacks for Docker Swarm have password
-        // hashes there.
-        (Some('-'), None) if has_bare_dollar(chars.as_str()) => Ok(chars.as_str().to_owned()),
+        // Docker Swarm takes defaults literally, and its stacks have password hashes there.
+        (Some('-'), None) if is_password_hash(chars.as_str()) => Ok(chars.as_str().to_owned()),
         (Some('-'), None) => filled(chars.as_str(), variables, depth + 1),
         (Some('?'), None) => {
             let why = filled(chars.as_str(), variables, depth + 1)?;
@@ -222,6 +216,13 @@ mod tests {
             ("${NO:-a$$b}", "a$b"),
             ("${NO:-$2y$05$A}", "$2y$05$A"),
             ("${NO-cost: 5$}", "cost: 5$"),
+            ("${NO:-$1 of $A}", "$1 of one"),
+            ("$ 5, $(id), ^a$", "$ 5, $(id), ^a$"),
+            (r#"${A:-{"a":{"b":1}}}!"#, "one!"),
+            ("${NO:-x/{id}/${A}}", "x/{id}/one"),
+            ("${A:-{{.Task.Slot}}}-${NO:-{}}-$A", "one-{}-one"),
+            ("${A:-$${B}}", "one"),
+            ("${NO:-x{y} ${A}", "x{y one"),
         ] {
             assert_eq!(said(written).as_deref(), Ok(meant), "{written}");
         }
@@ -234,7 +235,6 @@ mod tests {
             ("${NO?}", "NO is not set"),
             ("${EMPTY:?${A}}", "EMPTY is not set: one"),
             ("${A", "not closed"),
-            ("$ 5", "$$ is a dollar sign"),
             ("${}", "no name"),
             ("${A!}", "one of :-"),
             ("${A:}", "one of :-"),

@@ -4,16 +4,16 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::canonical::{ValuePosition, canonical};
 use super::files::Files;
 use super::interpolate::{self, Variables};
 use super::merge::{merge, settled};
-use super::schema;
-use super::tree::{At, Map, Node, Over, Value, join, wrong};
+use super::tree::{Map, Node, Over, Value, join, wrong};
 use super::variables::{Rules, Source};
-use super::yaml;
+use super::{defaults, lint, profiles, schema, yaml};
 use crate::{suggest, text};
 use skep_proto::{Error, Result};
 
@@ -24,6 +24,11 @@ const CHAIN_MAX: usize = 32;
 const FILES_MAX: usize = 10_000;
 /// Sections that are imported from an included file.
 const SECTIONS: &[&str] = &["services", "networks", "volumes", "secrets", "configs"];
+/// Variable that holds the files' `name`, unless the caller sets it.
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+
+/// YAML document with the path of its file.
+type Document = (PathBuf, Node);
 
 /// Options for loading compose files.
 #[derive(Debug, Clone, Default)]
@@ -84,18 +89,22 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<Loaded> {
         read: Cell::default(),
     };
     let env_files: Vec<PathBuf> = options.env_files.iter().map(|p| here.join(p)).collect();
-    let scope = loader.scope(&BTreeMap::new(), &env_files, &folder)?;
+    let mut scope = loader.scope(&BTreeMap::new(), &env_files, &folder)?;
     let paths: Vec<PathBuf> = options.files.iter().map(|p| at(&here, p)).collect();
-    let tree = loader.several(&paths, &folder, &scope, &mut Vec::new())?;
-    let mut tree = settled(tree);
-    if let Value::Map(entries) = &mut tree.value {
+    let mut documents = loader.documents(&paths)?;
+    if let Some(name) = loader.project_name(&mut documents, &scope)? {
+        scope.entry(PROJECT_NAME.to_owned()).or_insert(name);
+    }
+    let mut tree = loader.project(documents, &folder, &scope, &mut Vec::new())?;
+    if let Some(entries) = tree.as_map_mut() {
         entries.remove("include");
     }
-    let mut profiles: BTreeSet<String> = options.profiles.iter().cloned().collect();
+    let mistakes = lint::check(&mut tree, options.unfilled);
+    let mut active: BTreeSet<String> = options.profiles.iter().cloned().collect();
     let more = loader.variable(&scope, "COMPOSE_PROFILES");
     let more = more.unwrap_or_default();
-    profiles.extend(more.split(',').map(|p| p.trim().to_owned()));
-    choose(&mut tree, &profiles)?;
+    active.extend(more.split(',').map(|p| p.trim().to_owned()));
+    profiles::choose(&mut tree, &active)?;
     let mut variables = scope;
     for (name, value) in loader.included.take() {
         variables.entry(name).or_insert(value);
@@ -105,6 +114,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<Loaded> {
     warnings.extend(
         unset.map(|name| format!("the variable {name} is not set: it stands for an empty string")),
     );
+    warnings.extend(mistakes);
     Ok(Loaded {
         tree,
         variables,
@@ -155,13 +165,18 @@ impl Loader<'_> {
         folder: &Path,
     ) -> Result<BTreeMap<String, String>> {
         let default = folder.join(".env");
+        let is_optional = files.is_empty();
         let files: Vec<&Path> = match files {
             [] if self.files.exists(&default) => vec![&default],
             files => files.iter().map(PathBuf::as_path).collect(),
         };
         let mut scope = BTreeMap::new();
         for path in files {
-            let text = self.read(path, "--env-file")?;
+            let text = match self.files.read(path) {
+                // Python's virtual environments are often called `.env`.
+                Err(error) if is_optional && error.kind() == ErrorKind::IsADirectory => continue,
+                data => decoded(data, path, "--env-file")?,
+            };
             let outside = |n: &str| self.variable(outer, n).or_else(|| scope.get(n).cloned());
             let mut warnings = Vec::new();
             let source = Source {
@@ -180,49 +195,78 @@ impl Loader<'_> {
         Ok(scope)
     }
 
-    fn read(&self, path: &Path, field: &str) -> Result<String> {
-        let name = path.display();
-        let data = self
-            .files
-            .read(path)
-            .map_err(|e| Error::invalid(field, format!("{name}: {e}")))?;
-        text::decode(data).map_err(|e| Error::invalid(field, format!("{name}: {e}")))
-    }
-
-    /// Merges the files of one project; later ones override earlier ones.
-    fn several(
-        &self,
-        paths: &[PathBuf],
-        folder: &Path,
-        scope: &BTreeMap<String, String>,
-        chain: &mut Vec<PathBuf>,
-    ) -> Result<Node> {
-        let mut whole: Option<Node> = None;
+    /// Parses compose files. A file's documents count as several files.
+    fn documents(&self, paths: &[PathBuf]) -> Result<Vec<Document>> {
+        let mut documents = Vec::new();
         for path in paths {
-            let next = self.whole(path, folder, scope, chain)?;
-            whole = Some(match whole {
-                None => next,
-                Some(before) => merge(before, next, &schema::FILE),
-            });
+            let name = match path.as_os_str() == "-" {
+                true => "stdin".to_owned(),
+                false => shown(path, &self.files.folder()),
+            };
+            let text = decoded(self.files.read(path), path, "--compose-file")?;
+            let nodes = yaml::parse(&name, &text)?;
+            self.read.set(self.read.get() + nodes.len().max(1));
+            if self.read.get() > FILES_MAX {
+                let what = format!(
+                    "the stack reads more than {FILES_MAX} files, each counted as often as it is \
+                     included or extended"
+                );
+                return Err(Error::invalid(name, what).hint("include each file once"));
+            }
+            documents.extend(nodes.into_iter().map(|node| (path.clone(), node)));
         }
-        Ok(whole.unwrap_or_default())
+        Ok(documents)
     }
 
-    /// Loads a compose file with everything that it extends and includes.
-    fn whole(
+    /// Interpolates the last `name` of the documents for good, since it may use [`PROJECT_NAME`] itself.
+    fn project_name(
         &self,
-        path: &Path,
+        documents: &mut [Document],
+        scope: &BTreeMap<String, String>,
+    ) -> Result<Option<String>> {
+        let mut documents = documents.iter_mut().rev();
+        let name = documents.find_map(|(_, node)| node.as_map_mut()?.get_mut("name"));
+        let Some(name) = name.filter(|_| !self.unfilled) else {
+            return Ok(None);
+        };
+        self.interpolate(name, "name", scope)?;
+        let text = name.scalar().map(str::to_owned);
+        *name = escaped(name);
+        Ok(text)
+    }
+
+    /// Merges the documents of one project; later ones override earlier ones.
+    fn project(
+        &self,
+        documents: Vec<Document>,
         folder: &Path,
         scope: &BTreeMap<String, String>,
         chain: &mut Vec<PathBuf>,
     ) -> Result<Node> {
-        enter(path, chain)?;
-        let mut tree = self.one(path, folder, scope)?;
-        self.extend_all(&mut tree, path, scope)?;
+        let mut whole = empty();
+        for (path, node) in documents {
+            enter(&path, chain)?;
+            let mut next = self.normalized(node, folder, scope)?;
+            self.include_all(&mut next, folder, scope, chain)?;
+            self.extend_all(&mut next, &path, scope)?;
+            chain.pop();
+            whole = merge(whole, next, &schema::FILE);
+        }
+        let mut whole = settled(whole);
+        defaults::fill(&mut whole, &self.root(folder));
+        Ok(whole)
+    }
+
+    fn include_all(
+        &self,
+        tree: &mut Node,
+        folder: &Path,
+        scope: &BTreeMap<String, String>,
+        chain: &mut Vec<PathBuf>,
+    ) -> Result<()> {
         let includes = tree.get("include").and_then(Node::as_seq);
         for include in includes.map(<[Node]>::to_vec).unwrap_or_default() {
-            let paths = texts(include.get("path"));
-            let paths: Vec<PathBuf> = paths.into_iter().map(PathBuf::from).collect();
+            let paths: Vec<PathBuf> = include.get_texts("path").map(PathBuf::from).collect();
             let Some(first) = paths.first() else {
                 return Err(wrong(&include.at, "include", "path is missing"));
             };
@@ -230,72 +274,87 @@ impl Loader<'_> {
                 Some(folder) => PathBuf::from(folder),
                 None => first.parent().unwrap_or(folder).to_owned(),
             };
-            let env_files = texts(include.get("env_file"));
-            let env_files: Vec<PathBuf> = env_files.into_iter().map(PathBuf::from).collect();
+            let env_files: Vec<PathBuf> =
+                include.get_texts("env_file").map(PathBuf::from).collect();
             let scope = self.scope(scope, &env_files, &inner)?;
-            let part = self
-                .several(&paths, &inner, &scope, chain)
+            let mut part = self
+                .documents(&paths)
+                .and_then(|documents| self.project(documents, &inner, &scope, chain))
                 .map_err(|e| e.hint_or(format!("it is included at {}", include.at)))?;
             self.included.borrow_mut().extend(scope);
-            import(&mut tree, part)?;
+            if let Some(sections) = part.as_map_mut() {
+                sections.retain(|name, _| SECTIONS.contains(&name.as_str()));
+            }
+            // The including file overrides what it includes, and so does an earlier include.
+            *tree = merge(part, std::mem::take(tree), &schema::FILE);
         }
-        chain.pop();
-        Ok(tree)
+        Ok(())
     }
 
-    /// Loads and normalizes a single compose file.
-    fn one(&self, path: &Path, folder: &Path, scope: &BTreeMap<String, String>) -> Result<Node> {
-        let name = match path.as_os_str() == "-" {
-            true => "stdin".to_owned(),
-            false => shown(path, &self.files.folder()),
-        };
-        self.read.set(self.read.get() + 1);
-        if self.read.get() > FILES_MAX {
-            let what = format!(
-                "the stack reads more than {FILES_MAX} files, each counted as often as it is included \
-                 or extended"
-            );
-            return Err(Error::invalid(name, what).hint("include each file once"));
+    /// Loads a file that services extend, without what it includes.
+    fn base_file(&self, path: &Path, scope: &BTreeMap<String, String>) -> Result<Node> {
+        let folder = path.parent().unwrap_or(path);
+        let mut whole = empty();
+        for (_, node) in self.documents(&[path.to_owned()])? {
+            whole = merge(whole, self.normalized(node, folder, scope)?, &schema::FILE);
         }
-        let text = self.read(path, "--compose-file")?;
-        let mut node = yaml::parse(&name, &text)?;
-        if node.is_null() {
-            node.value = Value::Map(Map::new());
-        }
-        if !self.unfilled {
-            let get = |name: &str| self.variable(scope, name);
-            let mut unset = self.unset.borrow_mut();
-            let mut left = interpolate::FILLED_BYTES_MAX;
-            let variables = &mut Variables {
-                get: &get,
-                unset: &mut unset,
-                left: &mut left,
-            };
-            interpolate::tree(&mut node, "", variables)?;
-        }
-        let place = ValuePosition {
+        Ok(whole)
+    }
+
+    fn root<'a>(&'a self, folder: &'a Path) -> ValuePosition<'a> {
+        ValuePosition {
             path: String::new(),
             folder,
             home: self.home.as_deref(),
             unfilled: self.unfilled,
+        }
+    }
+
+    fn interpolate(
+        &self,
+        node: &mut Node,
+        path: &str,
+        scope: &BTreeMap<String, String>,
+    ) -> Result<()> {
+        let get = |name: &str| self.variable(scope, name);
+        let mut unset = self.unset.borrow_mut();
+        let mut left = interpolate::FILLED_BYTES_MAX;
+        let variables = &mut Variables {
+            get: &get,
+            unset: &mut unset,
+            left: &mut left,
         };
-        let mut node = canonical(&node, &schema::FILE, &place)?;
-        if !self.unfilled {
-            self.take_over(&mut node, scope);
+        interpolate::tree(node, path, variables)
+    }
+
+    /// Interpolates a document and expands its short forms.
+    fn normalized(
+        &self,
+        mut node: Node,
+        folder: &Path,
+        scope: &BTreeMap<String, String>,
+    ) -> Result<Node> {
+        if self.unfilled {
+            return canonical(&node, &schema::FILE, &self.root(folder));
+        }
+        self.interpolate(&mut node, "", scope)?;
+        let mut node = canonical(&node, &schema::FILE, &self.root(folder))?;
+        for service in node.values_mut("services") {
+            self.take_over(service.map_mut("environment"), scope);
+            let build = service.as_map_mut().and_then(|keys| keys.get_mut("build"));
+            self.take_over(build.and_then(|build| build.map_mut("args")), scope);
         }
         Ok(node)
     }
 
-    /// Fills in the caller's values for environment variables without a value.
-    fn take_over(&self, tree: &mut Node, scope: &BTreeMap<String, String>) {
-        for service in entries(tree, "services") {
-            for (name, value) in entries(service.1, "environment") {
-                if value.is_null()
-                    && value.over == Over::Merge
-                    && let Some(found) = self.variable(scope, name)
-                {
-                    value.value = Value::Text(found);
-                }
+    /// Fills in the caller's values for names without a value.
+    fn take_over(&self, variables: Option<&mut Map>, scope: &BTreeMap<String, String>) {
+        for (name, value) in variables.into_iter().flatten() {
+            if value.is_null()
+                && value.over == Over::Merge
+                && let Some(found) = self.variable(scope, name)
+            {
+                value.value = Value::Text(found);
             }
         }
     }
@@ -312,7 +371,7 @@ impl Loader<'_> {
             .unwrap_or_default();
         for name in names {
             let service = self.extended(tree, &name, path, scope, &mut Vec::new())?;
-            if let Some(services) = entries_of(tree, "services") {
+            if let Some(services) = tree.map_mut("services") {
                 services.insert(name, service);
             }
         }
@@ -333,7 +392,8 @@ impl Loader<'_> {
             .and_then(|s| s.get(name))
             .cloned()
             .unwrap_or_default();
-        let Some(extends) = service.get("extends").filter(|e| !e.is_null()).cloned() else {
+        let is_used = |e: &&Node| !e.is_null() && ![e.over, service.over].contains(&Over::Remove);
+        let Some(extends) = service.get("extends").filter(is_used).cloned() else {
             return Ok(service);
         };
         let place = join(&join("services", name), "extends");
@@ -360,9 +420,8 @@ impl Loader<'_> {
             None => (tree, path),
             Some(file) => {
                 other_path = PathBuf::from(file);
-                let folder = other_path.parent().unwrap_or(&other_path);
                 other = self
-                    .one(&other_path, folder, scope)
+                    .base_file(&other_path, scope)
                     .map_err(|e| e.hint_or(format!("it is extended at {}", extends.at)))?;
                 (&other, other_path.as_path())
             }
@@ -378,8 +437,25 @@ impl Loader<'_> {
         }
         let base = self.extended(tree, &base, path, scope, seen)?;
         seen.pop();
-        Ok(merge(base, service, &schema::SERVICE))
+        // `!override` on a whole service is meant for earlier files, not for its own base.
+        let over = std::mem::take(&mut service.over);
+        Ok(Node {
+            over,
+            ..merge(base, service, &schema::SERVICE)
+        })
     }
+}
+
+fn empty() -> Node {
+    Node {
+        value: Value::Map(Map::new()),
+        ..Node::default()
+    }
+}
+
+fn decoded(data: std::io::Result<Vec<u8>>, path: &Path, field: &str) -> Result<String> {
+    let text = data.map_err(|e| e.to_string()).and_then(text::decode);
+    text.map_err(|e| Error::invalid(field, format!("{}: {e}", path.display())))
 }
 
 fn enter(path: &Path, chain: &mut Vec<PathBuf>) -> Result<()> {
@@ -401,113 +477,6 @@ fn shown(path: &Path, here: &Path) -> String {
         .to_string()
 }
 
-/// Imports an included file's entries. A name may exist already only with an equal definition.
-fn import(tree: &mut Node, part: Node) -> Result<()> {
-    let Value::Map(sections) = part.value else {
-        return Ok(());
-    };
-    for (section, node) in sections {
-        let Value::Map(new) = node.value else {
-            continue;
-        };
-        if !SECTIONS.contains(&section.as_str()) {
-            continue;
-        }
-        let Value::Map(entries) = &mut tree.value else {
-            return Ok(());
-        };
-        let place = entries
-            .entry(section.clone())
-            .or_insert_with(|| Node::new(Value::Map(Map::new()), &node.at));
-        if place.is_null() {
-            place.value = Value::Map(Map::new());
-        }
-        let Value::Map(there) = &mut place.value else {
-            continue;
-        };
-        for (name, entry) in new {
-            match there.get(&name) {
-                Some(other) if *other != entry => {
-                    return Err(wrong(
-                        &other.at,
-                        &join(&section, &name),
-                        format!("an included file has it too, at {}", entry.at),
-                    )
-                    .hint("an override file changes what is included: -c A -c B"));
-                }
-                _ => {
-                    there.insert(name, entry);
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Removes inactive services, and the secrets and configs that only those use.
-fn choose(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<()> {
-    let all = profiles.contains("*");
-    let mut gone: Vec<Node> = Vec::new();
-    if let Some(services) = entries_of(tree, "services") {
-        let is_active = |service: &Node| {
-            let wanted = texts(service.get("profiles"));
-            all || wanted.is_empty() || wanted.iter().any(|p| profiles.contains(p))
-        };
-        let names: Vec<String> = services.keys().cloned().collect();
-        for name in names {
-            if services.get(&name).is_some_and(|s| !is_active(s)) {
-                gone.extend(services.remove(&name));
-            }
-        }
-        let here: BTreeSet<String> = services.keys().cloned().collect();
-        for (name, service) in services.iter_mut() {
-            waits(name, service, &here)?;
-        }
-    }
-    for section in ["secrets", "configs"] {
-        let used = |services: &mut dyn Iterator<Item = &Node>| -> BTreeSet<String> {
-            let items = services.filter_map(|s| s.get(section)?.as_seq());
-            let sources = items.flatten().filter_map(|i| i.get_text("source"));
-            sources.map(str::to_owned).collect()
-        };
-        let by_gone = used(&mut gone.iter());
-        let services = tree.get("services").and_then(Node::as_map);
-        let by_active = used(&mut services.into_iter().flatten().map(|(_, s)| s));
-        if let Some(entries) = entries_of(tree, section) {
-            entries.retain(|name, _| !by_gone.contains(name) || by_active.contains(name));
-        }
-    }
-    Ok(())
-}
-
-/// Checks that dependencies are active, and drops optional ones that are not.
-fn waits(name: &str, service: &mut Node, here: &BTreeSet<String>) -> Result<()> {
-    let at = |node: &Node| node.at.clone();
-    let Some(depends_on) = entries_of(service, "depends_on") else {
-        return Ok(());
-    };
-    let missing: Vec<(String, At, bool)> = depends_on
-        .iter()
-        .filter(|(other, _)| !here.contains(*other))
-        .map(|(other, node)| {
-            let required = node.get_text("required") != Some("false");
-            (other.clone(), at(node), required)
-        })
-        .collect();
-    for (other, at, required) in missing {
-        if required {
-            let known: Vec<&str> = here.iter().map(String::as_str).collect();
-            let path = join(&join("services", name), "depends_on");
-            return Err(
-                wrong(&at, &path, suggest::unknown("service", &other, &known))
-                    .hint("a service of a profile is there when the profile is active"),
-            );
-        }
-        depends_on.remove(&other);
-    }
-    Ok(())
-}
-
 /// Escapes dollar signs, so that they survive interpolation.
 fn escaped(node: &Node) -> Node {
     let value = match &node.value {
@@ -525,31 +494,6 @@ fn escaped(node: &Node) -> Node {
         value,
         ..node.clone()
     }
-}
-
-fn entries_of<'a>(node: &'a mut Node, key: &str) -> Option<&'a mut Map> {
-    let Value::Map(keys) = &mut node.value else {
-        return None;
-    };
-    match &mut keys.get_mut(key)?.value {
-        Value::Map(entries) => Some(entries),
-        _ => None,
-    }
-}
-
-fn entries<'a>(
-    node: &'a mut Node,
-    key: &str,
-) -> impl Iterator<Item = (&'a String, &'a mut Node)> + use<'a> {
-    entries_of(node, key).into_iter().flatten()
-}
-
-fn texts(node: Option<&Node>) -> Vec<String> {
-    let items = node.and_then(Node::as_seq).unwrap_or_default();
-    items
-        .iter()
-        .filter_map(|i| i.scalar().map(str::to_owned))
-        .collect()
 }
 
 /// Sets a hint on an error that has none.

@@ -9,23 +9,25 @@ use super::tree::{Map, Node, Over, Value};
 /// Shape of a value in `KEY=value` pairs, which an override replaces even if its own is null.
 const VALUE: Shape = Shape::Whole(&Shape::Text);
 
-/// Merges the override `over` into `base`.
+/// Merges the override `over` into `base`. The result keeps the override's `!reset` and `!override`
+/// tags, because they also apply to whatever lies below `base`; [`settled`] removes them.
 pub fn merge(base: Node, over: Node, shape: &Shape) -> Node {
-    match over.over {
-        Over::Remove => return over,
-        Over::Replace => {
-            return Node {
-                over: Over::Merge,
-                ..over
-            };
+    merge_settled(settled(base), over, shape)
+}
+
+fn merge_settled(base: Node, over: Node, shape: &Shape) -> Node {
+    match (over.over, shape) {
+        (Over::Remove | Over::Replace, _) => return over,
+        (Over::Merge, Shape::Whole(Shape::List(item, Some(identity)))) => {
+            return replace_list(base, over, item, *identity);
         }
         // A null command in the override restores the image's command.
-        Over::Merge if matches!(shape, Shape::Whole(_) | Shape::Command) => return over,
-        Over::Merge if over.is_null() => return base,
-        Over::Merge => {}
+        (Over::Merge, Shape::Whole(_) | Shape::Command) => return over,
+        (Over::Merge, _) if over.is_null() => return base,
+        (Over::Merge, _) => {}
     }
     let inner = match shape {
-        Shape::Short(_, inner) => return merge(base, over, inner),
+        Shape::Short(_, inner) => return merge_settled(base, over, inner),
         Shape::Either(a, b) => {
             // Only nodes of the same kind are merged, so the override's kind selects the shape for
             // both.
@@ -34,7 +36,7 @@ pub fn merge(base: Node, over: Node, shape: &Shape) -> Node {
             } else {
                 a
             };
-            return merge(base, over, shape);
+            return merge_settled(base, over, shape);
         }
         shape => shape,
     };
@@ -42,7 +44,9 @@ pub fn merge(base: Node, over: Node, shape: &Shape) -> Node {
         (Value::Map(mut entries), Value::Map(new)) => {
             // Discards the old driver's options, because they do not apply to the new one.
             if let (Some(old), Some(new)) = (entries.get("driver"), new.get("driver"))
-                && old != new
+                && new.over != Over::Remove
+                && !new.is_null()
+                && old.value != new.value
             {
                 entries.remove("options");
             }
@@ -54,35 +58,51 @@ pub fn merge(base: Node, over: Node, shape: &Shape) -> Node {
                     _ => &Shape::Any,
                 };
                 let merged = match entries.remove(&key) {
-                    Some(old) => merge(old, entry, of_key),
+                    Some(old) => merge_settled(old, entry, of_key),
                     None => entry,
                 };
                 entries.insert(key, merged);
             }
-            Node {
-                value: Value::Map(entries),
-                at: over.at,
-                over: base.over,
-            }
+            Node::new(Value::Map(entries), &over.at)
         }
         (Value::Seq(mut items), Value::Seq(new)) => {
-            items.extend(new);
             let identity = match inner {
                 Shape::List(_, identity) | Shape::OneOrList(_, identity) => *identity,
                 _ => None,
             };
-            Node {
-                value: Value::Seq(unique(items, identity)),
-                at: over.at,
-                over: base.over,
+            // Only `KEY=value` items that were written as a mapping have tags.
+            for tagged in new.iter().filter(|item| item.over != Over::Merge) {
+                items.retain(|item| key_of(item) != key_of(tagged));
             }
+            for item in new {
+                if identity.is_some() || !items.contains(&item) {
+                    items.push(item);
+                }
+            }
+            Node::new(Value::Seq(unique(items, identity)), &over.at)
         }
-        (_, value) => Node {
-            value,
-            at: over.at,
-            over: base.over,
-        },
+        (_, value) => Node::new(value, &over.at),
     }
+}
+
+fn key_of(item: &Node) -> Option<&str> {
+    item.scalar()?.split('=').next()
+}
+
+/// Returns the override's list, with each item merged into the base's item of the same identity.
+fn replace_list(base: Node, over: Node, shape: &Shape, identity: Identity) -> Node {
+    let Value::Seq(new) = over.value else {
+        return base;
+    };
+    let old = base.as_seq().unwrap_or_default();
+    let items =
+        new.into_iter().map(
+            |item| match old.iter().find(|old| identity(old) == identity(&item)) {
+                Some(old) => merge_settled(old.clone(), item, shape),
+                None => item,
+            },
+        );
+    Node::new(Value::Seq(items.collect()), &over.at)
 }
 
 /// Deduplicates items by identity; the last one wins, in the first one's position.
@@ -106,7 +126,7 @@ pub fn unique(items: Vec<Node>, identity: Option<Identity>) -> Vec<Node> {
     kept
 }
 
-/// Removes the remaining `!reset` nodes, which had nothing to remove.
+/// Removes the `!reset` nodes, and the tags of all others.
 pub fn settled(node: Node) -> Node {
     let value = match node.value {
         Value::Map(entries) => {

@@ -1,21 +1,25 @@
 //! Compose files: from text to specs of services, networks, secrets and configs.
 //!
 //! `yaml` parses a file into a tree with line numbers, `schema` defines the keys and how each is
-//! treated, `canonical` expands short forms, `merge` applies override files, `load` resolves
-//! `include`, `extends` and profiles, `convert` builds the specs, and `skep` defines the extensions
-//! to compose. The rules are those of the compose specification (compose-spec/compose-spec, 03 to
-//! 15) and, for stacks, of docker/cli.
+//! treated, `canonical` expands short forms, `merge` applies override files, `load` resolves `include`
+//! and `extends`, `lint` warns about likely mistakes, `convert` builds the specs, and `skep` defines
+//! the extensions to compose. Files are read as `docker compose config` reads them, except where
+//! `docs/stacks.md` says otherwise.
 //!
 //! Invariant: pure except for [`Files`], through which every file and variable is read, so that
 //! tests need no disk. Validates the file's form, but not the specs, which the managers validate.
 
 mod canonical;
 mod convert;
+mod defaults;
 mod files;
 mod forms;
+mod identity;
 mod interpolate;
+mod lint;
 mod load;
 mod merge;
+mod profiles;
 mod schema;
 mod skep;
 mod tree;

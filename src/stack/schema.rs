@@ -2,8 +2,8 @@
 //! table drives validation, merging, warnings and `docs/stacks.md`.
 
 use super::canonical::ValuePosition;
-use super::forms;
 use super::tree::Node;
+use super::{forms, identity};
 use skep_proto::Result;
 
 /// Key of a mapping in a compose file.
@@ -43,7 +43,7 @@ pub enum Shape {
     Names(&'static Shape),
     /// Mapping with user-defined keys, or a list of keys alone.
     NamesOrList(&'static Shape),
-    /// List; merging replaces items of the same identity, or only appends if there is none.
+    /// List; merging replaces items of the same identity, or else appends those that are new.
     List(&'static Shape, Option<Identity>),
     /// Single item, or a list.
     OneOrList(&'static Shape, Option<Identity>),
@@ -54,7 +54,8 @@ pub enum Shape {
     Options,
     /// List of arguments, or a line that is split like a shell's. Replaced as a whole when merging.
     Command,
-    /// Value of this shape that is replaced as a whole when merging.
+    /// Value of this shape that is replaced as a whole when merging. An item of a list still inherits
+    /// from the replaced item of the same identity.
     Whole(&'static Shape),
     /// Scalar of the first shape, or a list or mapping of the second.
     Either(&'static Shape, &'static Shape),
@@ -80,13 +81,8 @@ const fn ignored(name: &'static str, why: &'static str) -> Key {
 
 use Shape::{Bool, Command, Integer, Number, Options, Pairs, Path, Text};
 
-fn word(item: &Node) -> Option<String> {
-    item.scalar().map(str::to_owned)
-}
-
-const WORDS: Shape = Shape::OneOrList(&Text, Some(word));
-const LIST: Shape = Shape::List(&Text, Some(word));
-const LINES: Shape = Shape::OneOrList(&Text, None);
+const WORDS: Shape = Shape::OneOrList(&Text, Some(identity::text));
+const LIST: Shape = Shape::List(&Text, Some(identity::text));
 
 /// Top-level keys of a compose file.
 pub const FILE: Shape = Shape::Keys(&[
@@ -124,6 +120,16 @@ const VOLUME: Shape = Shape::Keys(&[
     done("x-skep", &super::skep::VOLUME),
 ]);
 
+const SUBNETS: Shape = Shape::List(
+    &Shape::Keys(&[
+        done("subnet", &Text),
+        done("ip_range", &Text),
+        done("gateway", &Text),
+        done("aux_addresses", &Options),
+    ]),
+    Some(identity::subnet),
+);
+
 const NETWORK: Shape = Shape::Keys(&[
     done("name", &Text),
     done("driver", &Text),
@@ -139,18 +145,7 @@ const NETWORK: Shape = Shape::Keys(&[
         &Shape::Keys(&[
             done("driver", &Text),
             ignored("options", "the managers give the addresses themselves"),
-            done(
-                "config",
-                &Shape::List(
-                    &Shape::Keys(&[
-                        done("subnet", &Text),
-                        done("ip_range", &Text),
-                        done("gateway", &Text),
-                        done("aux_addresses", &Options),
-                    ]),
-                    None,
-                ),
-            ),
+            done("config", &Shape::Whole(&SUBNETS)),
         ]),
     ),
 ]);
@@ -405,6 +400,7 @@ const BUILD: Shape = Shape::Short(
         done("labels", &Pairs),
         done("network", &Text),
         done("no_cache", &Bool),
+        ignored("no_cache_filter", BY_HAND),
         ignored("platforms", BY_HAND),
         ignored("privileged", BY_HAND),
         ignored("provenance", BY_HAND),
@@ -441,7 +437,7 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("command", &Command),
     done(
         "configs",
-        &Shape::List(&FILE_REFERENCE, Some(forms::target_of_file)),
+        &Shape::List(&FILE_REFERENCE, Some(identity::config)),
     ),
     ignored(
         "container_name",
@@ -470,18 +466,15 @@ pub const SERVICE: Shape = Shape::Keys(&[
         "it is for people who change the code while it runs",
     ),
     ignored("device_cgroup_rules", "nodes allow devices by their paths"),
-    done(
-        "devices",
-        &Shape::List(&DEVICE, Some(forms::target_of_device)),
-    ),
-    done("dns", &WORDS),
+    done("devices", &Shape::List(&DEVICE, Some(identity::mount))),
+    done("dns", &Shape::Short(forms::without_empty, &WORDS)),
     done("dns_opt", &WORDS),
     done("dns_search", &WORDS),
     ignored("domainname", "hostname can hold it"),
     done("entrypoint", &Command),
     done(
         "env_file",
-        &Shape::OneOrList(&ENV_FILE, Some(forms::path_of_env_file)),
+        &Shape::OneOrList(&ENV_FILE, Some(identity::env_file)),
     ),
     done("environment", &Pairs),
     ignored(
@@ -499,7 +492,7 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("init", &Bool),
     ignored("ipc", OTHERS_SPACE),
     done("isolation", &Text),
-    done("label_file", &Shape::OneOrList(&Path, Some(word))),
+    done("label_file", &Shape::OneOrList(&Path, Some(identity::text))),
     done("labels", &Pairs),
     ignored("links", BY_NAME),
     done("logging", &LOGGING),
@@ -524,9 +517,10 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("platform", &Text),
     done(
         "ports",
-        &Shape::Short(forms::ports, &Shape::List(&PORT, Some(forms::port))),
+        &Shape::Short(forms::ports, &Shape::List(&PORT, Some(identity::port))),
     ),
     ignored("post_start", NO_HOOKS),
+    ignored("pre_start", NO_HOOKS),
     ignored("pre_stop", NO_HOOKS),
     done("privileged", &Bool),
     done("profiles", &LIST),
@@ -539,11 +533,14 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("scale", &Integer),
     done(
         "secrets",
-        &Shape::List(&FILE_REFERENCE, Some(forms::target_of_file)),
+        &Shape::List(&FILE_REFERENCE, Some(identity::secret)),
     ),
     done(
         "security_opt",
-        &Shape::List(&Shape::Short(forms::security_opt, &Text), Some(word)),
+        &Shape::List(
+            &Shape::Short(forms::security_opt, &Text),
+            Some(identity::text),
+        ),
     ),
     done("shm_size", &Text),
     done("stdin_open", &Bool),
@@ -551,7 +548,7 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("stop_signal", &Text),
     ignored("storage_opt", "engines choose how they store"),
     done("sysctls", &Pairs),
-    done("tmpfs", &LINES),
+    done("tmpfs", &Shape::OneOrList(&Text, Some(identity::tmpfs))),
     done("tty", &Bool),
     done("ulimits", &Shape::Names(&ULIMIT)),
     ignored(
@@ -561,10 +558,7 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("user", &Text),
     ignored("userns_mode", OTHERS_SPACE),
     ignored("uts", OTHERS_SPACE),
-    done(
-        "volumes",
-        &Shape::List(&MOUNT, Some(forms::target_of_mount)),
-    ),
+    done("volumes", &Shape::List(&MOUNT, Some(identity::mount))),
     ignored("volumes_from", "tasks share volumes by their names"),
     done("working_dir", &Text),
     done("x-skep", &super::skep::SHAPE),

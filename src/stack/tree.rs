@@ -129,6 +129,30 @@ impl Node {
         self.as_map()?.get(key)
     }
 
+    /// Returns the entries of a mapping, to change them.
+    pub fn as_map_mut(&mut self) -> Option<&mut Map> {
+        match &mut self.value {
+            Value::Map(map) => Some(map),
+            _ => None,
+        }
+    }
+
+    /// Returns the entries of a key's mapping, to change them.
+    pub fn map_mut(&mut self, key: &str) -> Option<&mut Map> {
+        self.as_map_mut()?.get_mut(key)?.as_map_mut()
+    }
+
+    /// Returns the values of a key's mapping, to change them; none if there is no such mapping.
+    pub fn values_mut<'a>(&'a mut self, key: &str) -> impl Iterator<Item = &'a mut Self> + use<'a> {
+        self.map_mut(key).into_iter().flat_map(Map::values_mut)
+    }
+
+    /// Returns the scalars of a key's list.
+    pub fn get_texts(&self, key: &str) -> impl Iterator<Item = &str> {
+        let items = self.get(key).and_then(Self::as_seq).unwrap_or_default();
+        items.iter().filter_map(Self::scalar)
+    }
+
     /// Returns the text of a key's scalar.
     pub fn get_text(&self, key: &str) -> Option<&str> {
         self.get(key)?.scalar()

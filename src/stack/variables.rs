@@ -183,6 +183,14 @@ fn unescaped(text: &str) -> String {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
         out.push_str(before);
+        if let Some(digits) = after.strip_prefix('0').and_then(|rest| rest.get(..3))
+            && digits.bytes().all(|digit| digit.is_ascii_digit())
+            && let Ok(code) = u8::from_str_radix(digits, 8)
+        {
+            out.push(char::from(code));
+            rest = after.get(4..).unwrap_or_default();
+            continue;
+        }
         let mut chars = after.chars();
         let meant = match chars.next() {
             Some('a') => "\u{7}",
@@ -307,6 +315,8 @@ mod tests {
             ("A=a#b", "A=a#b"),
             ("A=#secret", "A=#secret"),
             ("A=", "A="),
+            ("A=^a$", "A=^a$"),
+            ("A=\"\\0101\"", "A=A"),
             ("A=\\d\"x\"", "A=\\d\"x\""),
             ("A='$B # ${' # said", "A=$B # ${"),
             ("A='it\\'s \\n'", "A=it's \\n"),

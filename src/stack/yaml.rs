@@ -11,24 +11,18 @@ use skep_proto::{Error, Result};
 use super::tree::{At, Node, Over, Value, wrong};
 use crate::text;
 
-/// Parses a file with a single document.
-pub fn parse(file: &str, text: &str) -> Result<Node> {
+/// Parses the documents of a file, without empty ones.
+pub fn parse(file: &str, text: &str) -> Result<Vec<Node>> {
     let file: Arc<str> = file.into();
-    let here = At {
-        file: file.clone(),
-        line: 0,
-    };
-    // A file with nothing but comments is a null node.
-    let says_something = |line: &str| !matches!(line.trim().chars().next(), None | Some('#'));
-    if !text.lines().any(says_something) {
-        return Ok(Node::new(Value::Null, &here));
-    }
     // Disables the limit on aliases per anchor, because a large file may use one anchor in every
     // service. The other limits on the expanded size still apply.
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+        // A commit hash such as 12e4567 looks like an infinite number.
+        non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough,
     };
-    let item: Item = serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+    let documents = serde_saphyr::from_str_multiple_with_options::<Item, Vec<Item>>(text, options);
+    let documents = documents.map_err(|error| {
         let error = error.without_snippet();
         let line = error.location().map_or(0, |l| l.line());
         let at = At {
@@ -41,7 +35,9 @@ pub fn parse(file: &str, text: &str) -> Result<Node> {
             None => wrong,
         }
     })?;
-    node(item, &Source { file, text }, None)
+    let source = Source { file, text };
+    let documents = documents.into_iter();
+    documents.map(|item| node(item, &source, None)).collect()
 }
 
 /// Prints a tree deterministically, with sorted keys.
@@ -111,8 +107,15 @@ fn node(item: Item, source: &Source<'_>, key_at: Option<At>) -> Result<Node> {
             Value::Plain(spelled.unwrap_or(meaning))
         }
         Raw::Seq(items) => {
-            let items = items.into_iter().map(|item| node(item, source, None));
-            Value::Seq(items.collect::<Result<_>>()?)
+            // A tag on an item does not reach the overridden list: `!reset` only drops the item.
+            let mut kept = Vec::new();
+            for item in items {
+                let mut item = node(item, source, None)?;
+                if std::mem::take(&mut item.over) != Over::Remove {
+                    kept.push(item);
+                }
+            }
+            Value::Seq(kept)
         }
         Raw::Map(entries) => {
             let entries = entries.into_iter().map(|(key, item)| {

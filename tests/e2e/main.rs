@@ -25,6 +25,7 @@ mod backups;
 mod beside;
 mod changed_hosts;
 mod clients;
+mod compose;
 mod container;
 mod dashboard;
 mod data;

@@ -174,9 +174,8 @@ services:
         ("c.yaml", "include: [d.yaml]\nservices: {a: {image: x}}"),
         ("d.yaml", "services: {a: {image: y}}"),
     ];
-    let error = loaded(&twice, &["c.yaml"]).unwrap_err();
-    assert_eq!(error.field, "c.yaml:2");
-    assert!(error.message.contains("d.yaml:1"), "{error}");
+    let merged = loaded(&twice, &["c.yaml"]).unwrap().print().unwrap();
+    assert!(merged.contains("image: x"), "{merged}");
     let circle = [
         ("c.yaml", "include: [d.yaml]"),
         ("d.yaml", "include: [c.yaml]"),

@@ -4,7 +4,9 @@ mod convert;
 mod docs;
 mod errors;
 mod fixtures;
+mod lint;
 mod load;
+mod merge;
 mod model;
 
 use std::path::PathBuf;

@@ -61,6 +61,9 @@ fn of_key(key: &str, shape: &'static Shape) -> BoxedStrategy<Node> {
             port.insert("protocol".into(), text("udp"));
             port.insert("mode".into(), text("host"));
         }),
+        ("build", _) => with(shape, |build| {
+            build.insert("context".into(), text("/x"));
+        }),
         ("volumes", Shape::List(inner, _)) => list(with(inner, |mount| {
             mount.insert("type".into(), text("volume"));
             mount.insert("target".into(), text("/x"));

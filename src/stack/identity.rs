@@ -1,0 +1,84 @@
+//! Identities of list items: an item replaces an earlier one of the same identity. Paths, addresses
+//! and ports are compared by meaning, not by spelling.
+
+use std::net::IpAddr;
+
+use super::tree::Node;
+
+/// Identifies a scalar by its text.
+pub fn text(item: &Node) -> Option<String> {
+    item.scalar().map(str::to_owned)
+}
+
+/// Identifies a mount or device by its path in the container.
+pub fn mount(item: &Node) -> Option<String> {
+    target(item, "")
+}
+
+/// Identifies a tmpfs mount such as `/run:size=1m` by its path.
+pub fn tmpfs(item: &Node) -> Option<String> {
+    item.scalar()?.split(':').next().map(clean)
+}
+
+/// Identifies a secret by its path in the container.
+pub fn secret(item: &Node) -> Option<String> {
+    target(item, "/run/secrets/")
+}
+
+/// Identifies a config by its path in the container.
+pub fn config(item: &Node) -> Option<String> {
+    target(item, "/")
+}
+
+/// Identifies an environment file by its path.
+pub fn env_file(item: &Node) -> Option<String> {
+    item.get_text("path").map(clean)
+}
+
+/// Identifies an address pool by its subnet.
+pub fn subnet(item: &Node) -> Option<String> {
+    item.get_text("subnet").map(str::to_ascii_lowercase)
+}
+
+/// Identifies a port by host address, published port, target and protocol.
+pub fn port(item: &Node) -> Option<String> {
+    let part = |key| item.get_text(key).unwrap_or_default();
+    let address = match part("host_ip").parse::<IpAddr>() {
+        // Both `0.0.0.0` and `::` publish on every address.
+        Ok(address) if address.is_unspecified() => String::new(),
+        Ok(address) => address.to_string(),
+        Err(_) => part("host_ip").to_owned(),
+    };
+    Some(format!(
+        "{address}:{}:{}/{}",
+        part("published").trim_start_matches('0'),
+        part("target"),
+        part("protocol").to_ascii_lowercase()
+    ))
+}
+
+/// Returns the target, which defaults to the source; a relative one is in `folder`.
+fn target(item: &Node, folder: &str) -> Option<String> {
+    let path = item
+        .get_text("target")
+        .or_else(|| item.get_text("source"))?;
+    Some(match path.starts_with('/') {
+        true => clean(path),
+        false => clean(&format!("{folder}{path}")),
+    })
+}
+
+/// Resolves `.`, `..` and extra slashes.
+fn clean(path: &str) -> String {
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => {
+                parts.pop();
+            }
+            part => parts.push(part),
+        }
+    }
+    parts.join("/")
+}

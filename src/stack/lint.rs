@@ -1,0 +1,128 @@
+//! Warnings about mistakes that leave a file valid: an `x-skep` that is misplaced or misspelled, and
+//! items such as `"MODE: fast"` where `MODE=fast` is meant.
+
+use std::collections::BTreeSet;
+
+use super::schema::{FILE, Shape};
+use super::skep;
+use super::tree::{Map, Node, Value, join};
+
+const EXTENSION: &str = "x-skep";
+/// Shapes of `x-skep`, each with the place where it is read.
+const PLACES: [(&Shape, &str); 4] = [
+    (&skep::SHAPE, "directly below a service"),
+    (&skep::VOLUME, "below a volume in the top-level volumes"),
+    (&skep::PORT, "in an item of a service's ports"),
+    (&skep::ADDRESSES, "below one of a service's networks"),
+];
+
+/// Returns the warnings about a merged tree, and removes `environment` items that set nothing.
+pub fn check(tree: &mut Node, unfilled: bool) -> Vec<String> {
+    let mut lint = Lint {
+        unfilled,
+        ..Lint::default()
+    };
+    lint.walk(tree, &FILE, "");
+    lint.warnings
+}
+
+#[derive(Default)]
+struct Lint {
+    unfilled: bool,
+    /// Keys of every `x-skep` that is in its place.
+    used: BTreeSet<String>,
+    warnings: Vec<String>,
+}
+
+impl Lint {
+    fn walk(&mut self, node: &mut Node, shape: &Shape, path: &str) {
+        match (shape, &mut node.value) {
+            (Shape::Short(_, inner) | Shape::Whole(inner) | Shape::Either(_, inner), _) => {
+                self.walk(node, inner, path);
+            }
+            (Shape::Keys(_), Value::Map(entries)) => {
+                for (key, entry) in entries.iter_mut() {
+                    let Some(shape) = shape.of(key) else {
+                        continue;
+                    };
+                    if key == EXTENSION {
+                        self.used.extend(keys(entry).map(str::to_owned));
+                    }
+                    self.walk(entry, shape, &join(path, key));
+                }
+                for (key, entry) in entries.iter().filter(|(key, _)| shape.of(key).is_none()) {
+                    self.extension(key, entry, shape, path);
+                }
+            }
+            (Shape::Names(inner) | Shape::NamesOrList(inner), Value::Map(entries)) => {
+                for (name, entry) in entries {
+                    self.walk(entry, inner, &join(path, name));
+                }
+            }
+            (Shape::List(inner, _) | Shape::OneOrList(inner, _), Value::Seq(items)) => {
+                for (i, item) in items.iter_mut().enumerate() {
+                    self.walk(item, inner, &format!("{path}[{i}]"));
+                }
+            }
+            (Shape::Pairs | Shape::Options, Value::Map(entries)) => self.pairs(entries, path),
+            _ => {}
+        }
+    }
+
+    /// Warns if an `x-` key of the mapping at `path` is meant to be `x-skep`.
+    fn extension(&mut self, key: &str, value: &Node, parent: &Shape, path: &str) {
+        let is_read_in = |shape: &Shape| keys(value).any(|key| shape.of(key).is_some());
+        let place = PLACES.iter().find(|(shape, _)| is_read_in(shape));
+        let name = key.to_ascii_lowercase();
+        let is_top_level = path.is_empty();
+        let is_meant = match strsim::damerau_levenshtein(&name, EXTENSION) {
+            0 => true,
+            // Such as `x-skep-schedule`. At the top level, it is a usual name for an anchor.
+            _ if name.starts_with(EXTENSION) && !is_top_level => true,
+            1 => value.as_map().is_some(),
+            2 => place.is_some(),
+            _ => false,
+        };
+        let is_anchor = is_top_level && keys(value).all(|key| self.used.contains(key));
+        if !is_meant || is_anchor {
+            return;
+        }
+        let advice = match parent.of(EXTENSION) {
+            Some(here) if place.is_none() || is_read_in(here) => "did you mean x-skep?".to_owned(),
+            _ => {
+                let (_, place) = place.copied().unwrap_or(PLACES[0]);
+                format!("x-skep belongs {place}")
+            }
+        };
+        let path = join(path, key);
+        self.warnings
+            .push(format!("{}: {path} is ignored: {advice}", value.at));
+    }
+
+    /// Warns about names that have swallowed their separator or value.
+    fn pairs(&mut self, entries: &mut Map, path: &str) {
+        entries.retain(|name, value| {
+            let has_separator = value.is_null() && name.contains([':', '=']);
+            let is_mistake = has_separator || name.contains(char::is_whitespace);
+            if !is_mistake || (self.unfilled && name.contains('$')) {
+                return true;
+            }
+            // Shows only the first word, because the rest may be a password.
+            let is_separator = |c: char| c.is_whitespace() || c == ':' || c == '=';
+            let meant = name.trim().split(is_separator).next().unwrap_or_default();
+            self.warnings.push(format!(
+                "{}: {path}: the entry that begins with {meant:?} has a blank, colon or equals sign in \
+                 its name; write {meant}=VALUE in a list, or {meant}: VALUE in a mapping",
+                value.at
+            ));
+            !(path.ends_with(".environment") && value.is_null() && !name.contains('='))
+        });
+    }
+}
+
+fn keys(node: &Node) -> impl Iterator<Item = &str> {
+    node.as_map()
+        .into_iter()
+        .flat_map(Map::keys)
+        .map(String::as_str)
+}
