@@ -13,7 +13,8 @@
 //!                               ratio, canary, auto-promote, health=INTERVALxRETRIES,
 //!                               secret, spread, generic, gpus, near, away, priority,
 //!                               strategy, privileged, max-per-node, max-unavailable,
-//!                               replace-after, never-replace, when-back, volume
+//!                               replace-after, never-replace, when-back, volume,
+//!                               standby[=off]
 //! > rollback web                > pause|resume|promote|abort web
 //! > scale web 5                 > rm web
 //! > node n1 drain|pause|active  > node n1 label=value

@@ -39,6 +39,9 @@ pub const KUBE_DEFAULT_SPACE: &str = "default";
 /// Label of a container whose standard input ends when its first client has sent all.
 pub const INPUT_ONCE_LABEL: &str = "io.skep.input-once";
 
+/// Label of a service on standby: its tasks get their nodes, images and containers, but do not start.
+pub const STANDBY_LABEL: &str = "io.skep.standby";
+
 /// Label of volumes that belong to one task: a node removes them once no container uses them.
 pub const EPHEMERAL_LABEL: &str = "io.skep.ephemeral";
 

@@ -1,5 +1,6 @@
 //! Accessors for objects. Absent messages read as their defaults, so that callers need not unwrap.
 
+use crate::names::STANDBY_LABEL;
 use crate::v1::{
     Availability, Cluster, Config, ContainerSpec, FileSpec, Kind, Meta, Network, NetworkAddress,
     Node, NodeDescription, NodeState, Object, PortConfig, Resources, RestartHistory, Secret,
@@ -167,6 +168,12 @@ impl Service {
     /// Whether the service is stopped: none of its tasks should run, whatever else its spec says.
     pub fn is_stopped(&self) -> bool {
         self.spec.as_ref().is_some_and(|s| s.stopped)
+    }
+
+    /// Whether the service's tasks are prepared but not started. Jobs have no standby.
+    pub fn is_on_standby(&self) -> bool {
+        let spec = self.spec.as_ref();
+        spec.is_some_and(|s| !s.is_job() && s.labels.contains_key(STANDBY_LABEL))
     }
 
     /// Returns the desired number of replicas; 0 for global services and jobs.

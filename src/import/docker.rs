@@ -367,7 +367,7 @@ fn refused(who: &str, error: &json::ConversionError) -> Error {
     Error::invalid(who, error.to_string())
 }
 
-pub(super) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
+pub(crate) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
     let found = value.pointer(pointer).and_then(Value::as_str);
     found.unwrap_or_default()
 }

@@ -233,6 +233,16 @@ fn node_of<'a>(
             "its volume {name} on {host} belongs to slot {slot}, but here its slots are 1 to {replicas}"
         ));
     }
+    same_host(old, nodes).ok_or_else(|| {
+        format!(
+            "its volume {name} is on {host}, which has not joined this swarm; import again once it has"
+        )
+    })
+}
+
+/// Returns the node of this swarm that is the same host as `old`, a node of the Docker Swarm.
+pub(crate) fn same_host<'a>(old: &Value, nodes: &'a [Node]) -> Option<&'a Node> {
+    let host = text(old, "/Description/Hostname");
     let manager = text(old, "/ManagerStatus/Addr").rsplit_once(':');
     let addresses = [text(old, "/Status/Addr"), manager.map_or("", |(ip, _)| ip)];
     let likeness = |node: &Node| {
@@ -244,12 +254,7 @@ fn node_of<'a>(
         )
     };
     let same = nodes.iter().filter(|node| likeness(node) != (false, false));
-    let best = same.max_by_key(|node| (likeness(node), node.state() != NodeState::Down));
-    best.ok_or_else(|| {
-        format!(
-            "its volume {name} is on {host}, which has not joined this swarm; import again once it has"
-        )
-    })
+    same.max_by_key(|node| (likeness(node), node.state() != NodeState::Down))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ mod nomad;
 mod probe;
 mod read;
 pub mod remarks;
+pub(crate) mod takeover;
 mod units;
 
 use skep_proto::{Error, Result};

@@ -2,6 +2,10 @@
 //! real swarm.
 
 use std::path::Path;
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::lab::{IMAGE, Lab};
 use crate::view::CONVERGE;
@@ -126,4 +130,115 @@ fn a_docker_swarm_moves_in() {
         said.err.contains("All that the Docker Swarm has is here"),
         "{said}"
     );
+}
+
+/// Makes all hosts nodes of both swarms, with the first as their manager. Returns the address of its
+/// engine.
+pub fn two_swarms(lab: &Lab) -> String {
+    let address = lab.ip(1);
+    lab.docker(1, &["swarm", "init", "--advertise-addr", &address]);
+    let old_token = lab.docker(1, &["swarm", "join-token", "-q", "worker"]);
+    let (old, new) = (format!("{address}:2377"), format!("{address}:2378"));
+    lab.ok(
+        1,
+        &[
+            "swarm",
+            "init",
+            "--advertise-addr",
+            &new,
+            "--listen-addr",
+            "0.0.0.0:2378",
+        ],
+    );
+    let token = lab.token("worker");
+    for host in lab.hosts().skip(1) {
+        lab.docker(host, &["swarm", "join", "--token", old_token.trim(), &old]);
+        lab.ok(host, &["swarm", "join", "--token", &token, &new]);
+    }
+    lab.until_ready(lab.hosts().count());
+    format!("unix://{}", lab.named("engine", 1))
+}
+
+/// Starts a takeover, and sends it a signal as soon as it has paused `db` in the Docker Swarm.
+fn interrupt(lab: &Lab, takeover: &[&str], signal: Signal) -> String {
+    let mut command = lab.skep_command(1, &[takeover, &["--monitor=10m"]].concat());
+    let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+    let replicas = "{{.Spec.Mode.Replicated.Replicas}}";
+    eventually(CONVERGE, "the old service is paused", || {
+        let replicas = lab.docker(1, &["service", "inspect", "-f", replicas, "db"]);
+        let has_ended = child.try_wait().unwrap().is_some();
+        (replicas == "0\n" || has_ended)
+            .then_some(())
+            .ok_or(replicas)
+    });
+    let runs = child.try_wait().unwrap().is_none();
+    if runs {
+        kill(Pid::from_raw(child.id().try_into().unwrap()), signal).unwrap();
+    }
+    let said = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+    assert!(runs, "the takeover ended by itself: {said}");
+    said
+}
+
+#[test]
+fn an_interrupted_takeover_finishes_or_goes_back() {
+    let Some(lab) = Lab::without_swarm(2) else {
+        return;
+    };
+    let engine = two_swarms(&lab);
+    let folder = tempfile::tempdir().unwrap();
+    let key = folder.path().join("key");
+    std::fs::write(&key, b"\xff\0\r\n").unwrap();
+    lab.docker(1, &["secret", "create", "key", key.to_str().unwrap()]);
+    for flags in [
+        "--name=db --mount=source=rows,target=/data --secret=key --publish=8080:80",
+        "--name=agent --mode=global",
+        "--name=job --mode=replicated-job --entrypoint=true",
+    ] {
+        let line = format!("service create --detach --no-resolve-image {flags} {IMAGE}");
+        lab.docker(1, &line.split(' ').collect::<Vec<_>>());
+    }
+    let in_db = |script: &str| {
+        let db = lab.until_containers(&[1, 2], "db", 1).remove(0);
+        lab.docker(db.host, &["exec", &db.id, "sh", "-c", script])
+    };
+    in_db("echo old >/data/log; cat /run/secrets/key >/data/key");
+    let takeover = ["import", "takeover", "--from-docker", &engine, "--all"];
+    let with = |flag: &str| lab.skep(1, &[&takeover[..], &[flag]].concat());
+    let states = || {
+        let states = lab.docker(1, &["service", "ls", "--format", "{{.Name}} {{.Replicas}}"]);
+        states.trim().replace('\n', ", ")
+    };
+    let before = "agent 2/2, db 1/1, job 0/1 (1/1 completed)";
+    eventually(CONVERGE, "the job has ended", || {
+        let states = states();
+        (states == before).then_some(()).ok_or(states)
+    });
+    let job = lab.docker(1, &["service", "ps", "-q", "job"]);
+    let said = with("--dry-run");
+    assert!(said.out.contains("secret key: copy\n"), "{said}");
+    assert_eq!(lab.ok(1, &["service", "ls", "-q"]), "");
+
+    let said = interrupt(&lab, &takeover, Signal::SIGINT);
+    assert!(said.contains("runs the services again"), "{said}");
+    assert_eq!(in_db("cat /data/log"), "old\n");
+
+    interrupt(&lab, &takeover, Signal::SIGKILL);
+    with("--monitor=1s").expect_ok("the second run");
+    assert_eq!(states(), "agent 0/0, db 0/0, job 0/1 (1/1 completed)");
+    lab.until_running(1, "agent", 2);
+    assert!(lab.tasks(1, "job").unwrap().is_empty());
+    in_db("busybox cmp /run/secrets/key /data/key && echo new >>/data/log");
+    let url = format!("http://{}:8080", lab.ip(2));
+    lab.inside(1, &["busybox", "wget", "-qO-", &url]);
+    let said = with("--monitor=1s");
+    assert!(said.err.contains("nothing left to take over"), "{said}");
+
+    // The way back leads to where the data is now.
+    let host = 3 - lab.until_containers(&[1, 2], "db", 1)[0].host;
+    lab.ok(1, &["volume", "move", "rows", &lab.name(host)]);
+    with("--back").expect_ok("going back");
+    assert_eq!(states(), before);
+    assert_eq!(in_db("cat /data/log"), "old\nnew\n");
+    assert_eq!(lab.docker(1, &["service", "ps", "-q", "job"]), job);
 }

@@ -310,6 +310,7 @@ fn same_for_slots(before: &Service, after: &Service) -> bool {
     let sleeps = |s: &Service| (sleep::is_asleep(s), sleep::slept_at(s));
     before.is_stopped() == after.is_stopped()
         && sleeps(before) == sleeps(after)
+        && before.is_on_standby() == after.is_on_standby()
         && before.job_status == after.job_status
         && runs(before) == runs(after)
         && waits_for(before) == waits_for(after)

@@ -120,6 +120,7 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation 
     let sum = summed(world, service, &live);
     let mut notes = update_notes(service, &live);
     notes.extend(stopped_note(service));
+    notes.extend(standby_note(service));
     notes.extend(hold::notes(service, now).map(note));
     notes.extend(follow_image::notes(service, now).into_iter().map(note));
     notes.extend(scaled_note(service, now));
@@ -244,6 +245,12 @@ pub(super) fn folded(notes: Vec<Note>) -> Vec<Note> {
         })
     };
     order.into_iter().map(fold).collect()
+}
+
+fn standby_note(service: &Service) -> Option<Note> {
+    service.is_on_standby().then(|| {
+        note("it is on standby, so its tasks do not start: skep import takeover starts them".into())
+    })
 }
 
 fn stopped_note(service: &Service) -> Option<Note> {

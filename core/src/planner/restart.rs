@@ -335,6 +335,9 @@ impl Planner {
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
+        if service.is_on_standby() {
+            return;
+        }
         let records = draft.records(key);
         // The old task has to stop first, and was not told to yet.
         let stays = |t: &std::sync::Arc<Task>| stops_first(&draft.world, &service, t);

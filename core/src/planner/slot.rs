@@ -253,6 +253,9 @@ impl Planner {
             }),
             ..Task::default()
         };
+        if service.is_on_standby() {
+            task.set_desired(TaskState::Ready);
+        }
         volumes::prepare(&draft.world, service, &mut task, draft.now);
         draft.reasons.push(Reason::Created {
             task: task.short_name(),

@@ -57,6 +57,14 @@ pub fn update(spec: &mut ServiceSpec) -> &mut UpdateConfig {
 pub fn set(spec: &mut ServiceSpec, settings: &[&str]) {
     for setting in settings {
         let (key, value) = setting.split_once('=').unwrap_or((setting, ""));
+        if key == "standby" {
+            let label = skep_proto::names::STANDBY_LABEL;
+            match value {
+                "off" => spec.labels.remove(label),
+                _ => spec.labels.insert(label.into(), String::new()),
+            };
+            continue;
+        }
         let task = spec.task.get_or_insert_default();
         let seconds = || value.parse::<Nanos>().unwrap() * SECOND;
         match key {

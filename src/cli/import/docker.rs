@@ -1,21 +1,17 @@
 //! `skep import --from-docker`: migrates a live Docker Swarm.
 
-use std::collections::BTreeSet;
-use std::path::Path;
-
-use hyper::Method;
-use serde_json::Value;
+use skep_proto::Result;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateFile, CreateNetwork, CreateService, Kind, object};
-use skep_proto::{Error, Result};
 
+use super::swarm::DockerSwarm;
 use super::volumes::{Present, Volumes};
 use crate::cli::file::StoredFile;
 use crate::cli::node::change;
 use crate::cli::{CommandError, CommandResult, Exit, Session};
 use crate::client::Client;
-use crate::docker::Engine;
-use crate::import::docker::{DockerObjects, ExistingNames, Plan, plan};
+use crate::import::docker::{ExistingNames, Plan, plan};
+use crate::import::takeover::subnets::Subnets;
 use crate::ui::Ui;
 
 /// Options for executing the migration plan.
@@ -28,7 +24,7 @@ pub struct How {
 }
 
 pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> CommandResult {
-    let (there, tasks) = there(socket).await?;
+    let (there, tasks) = DockerSwarm::at(socket)?.objects().await?;
     let client = session.client().await;
     let here = match &client {
         Ok(client) => tokio::try_join!(here(client), Present::of(client)),
@@ -50,7 +46,13 @@ pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> Com
         ui.status("All that the Docker Swarm has is here.");
     }
     let failed = match (&client, how.apply) {
-        (Ok(client), true) => apply(ui, client, &plan, &mut volumes, how).await?,
+        (Ok(client), true) => {
+            let mut subnets = Subnets::new(&there.networks, &super::takeover::read(client).await?);
+            for network in &mut plan.networks {
+                subnets.assign(network)?;
+            }
+            apply(ui, client, &plan, &mut volumes, how).await?
+        }
         _ => {
             show(ui, &plan, &volumes)?;
             false
@@ -72,75 +74,7 @@ pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> Com
     }
 }
 
-/// Reads all objects of the engine's swarm, and its tasks.
-async fn there(socket: &str) -> Result<(DockerObjects, Vec<Value>)> {
-    let path = match socket.split_once("://") {
-        Some(("unix", path)) => path,
-        None if socket.starts_with('/') => socket,
-        _ => {
-            return Err(Error::invalid(
-                "--from-docker",
-                format!("{socket} is no socket of this host"),
-            )
-            .hint(
-                "of another host: ssh -L /tmp/docker.sock:/var/run/docker.sock HOST, then \
-                 --from-docker unix:///tmp/docker.sock",
-            ));
-        }
-    };
-    let engine = Engine::at(Path::new(path));
-    let list = async |target: &str| -> Result<Vec<Value>> {
-        let answer = engine.ask(Method::GET, target).await?;
-        let body: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
-        match body {
-            Value::Array(items) if answer.status().is_success() => Ok(items),
-            body => {
-                let said = body.get("message").and_then(Value::as_str);
-                let said = said.unwrap_or("it has not answered with a list");
-                Err(Error::precondition(format!("{socket}: {said}")))
-            }
-        }
-    };
-    let services = list("/services").await?;
-    let mut networks = list("/networks").await?;
-    // Services may use networks of the engine itself, which are listed under other ids.
-    for id in attached(&services) {
-        if networks
-            .iter()
-            .any(|n| n.get("Id").and_then(Value::as_str) == Some(&id))
-        {
-            continue;
-        }
-        let target = format!("/networks/{id}?scope=swarm");
-        let answer = engine.ask(Method::GET, &target).await?;
-        if answer.status().is_success() {
-            networks.extend(serde_json::from_slice::<Value>(answer.body()));
-        }
-    }
-    let objects = DockerObjects {
-        services,
-        configs: list("/configs").await?,
-        secrets: list("/secrets").await?,
-        networks,
-        nodes: list("/nodes").await?,
-    };
-    Ok((objects, list("/tasks").await?))
-}
-
-/// Returns the ids of the networks that services use.
-fn attached(services: &[Value]) -> BTreeSet<String> {
-    let networks = services
-        .iter()
-        .filter_map(|service| service.pointer("/Spec/TaskTemplate/Networks")?.as_array());
-    networks
-        .flatten()
-        .filter_map(|network| network.get("Target")?.as_str())
-        .filter(|id| id.chars().all(|c| c.is_ascii_alphanumeric()))
-        .map(str::to_owned)
-        .collect()
-}
-
-async fn here(client: &Client) -> Result<ExistingNames> {
+pub(super) async fn here(client: &Client) -> Result<ExistingNames> {
     let (networks, services, configs, secrets, nodes) = tokio::try_join!(
         client.list(Kind::Network, Vec::new()),
         client.services(Vec::new()),

@@ -2,6 +2,8 @@
 
 mod docker;
 mod manifest;
+mod swarm;
+mod takeover;
 mod volumes;
 
 use super::{CommandError, CommandResult, Session};
@@ -10,9 +12,10 @@ use skep_proto::Error;
 
 /// Migrate from Docker Swarm or another orchestrator
 ///
-/// Compares a live Docker Swarm with this swarm: shows what is missing here, and creates
-/// it with --apply. Manifests of other orchestrators are converted to a stack file on
-/// standard output; differences are reported on standard error.
+/// The command takeover moves running stacks over from a Docker Swarm. --from-docker alone
+/// shows what that swarm has and this one lacks, and creates it with --apply. Manifests of
+/// other orchestrators are converted to a stack file on standard output; differences are
+/// reported on standard error.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, arg_required_else_help = true)]
 pub struct Args {
@@ -26,12 +29,20 @@ pub struct Args {
     #[arg(long, requires = "apply")]
     stopped: bool,
     #[command(subcommand)]
-    command: Option<manifest::Command>,
+    command: Option<Command>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    Takeover(takeover::Args),
+    #[command(flatten)]
+    Manifest(manifest::Command),
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     match (&args.command, &args.from_docker) {
-        (Some(command), _) => manifest::run(command, ui),
+        (Some(Command::Takeover(args)), _) => takeover::run(args, ui, session).await,
+        (Some(Command::Manifest(command)), _) => manifest::run(command, ui),
         (None, Some(socket)) => {
             let how = docker::How {
                 apply: args.apply,

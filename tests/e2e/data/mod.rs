@@ -10,5 +10,6 @@ mod import;
 mod load;
 mod postgres;
 mod schedule;
+mod takeover;
 mod volumes;
 mod walk;

@@ -20,15 +20,20 @@ use crate::state::{Nanos, World};
 /// How long the failure of a move that is not retried stays on record.
 const FAILURE_KEPT_NS: Nanos = 600_000_000_000;
 
-/// Whether the volume has to leave the node that holds it. That of a removed service stays.
+/// Whether the volume has to leave the node that holds it. That of a removed service stays, and so
+/// does that of a service on standby, because another swarm may be writing to it.
 pub(super) fn must_leave(world: &World, volume: &SwarmVolume, node: &Node) -> bool {
     let live = world
         .tasks_mounting(&volume.name)
         .filter(|task| task.is_live());
-    let mut services = live
+    let services: Vec<_> = live
         .filter_map(|task| world.service(&task.service_id))
-        .peekable();
+        .collect();
+    let mut services = services.into_iter().peekable();
     let owner = owner(world, volume).filter(|service| service.id() == volume.service_id);
+    if services.clone().chain(owner).any(|s| s.is_on_standby()) {
+        return false;
+    }
     if node.availability() == Availability::Drain {
         return services.peek().is_some() || owner.is_some();
     }

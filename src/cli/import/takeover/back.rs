@@ -1,0 +1,335 @@
+//! The way back: stops the services in this swarm, then lets the Docker Swarm run them again.
+
+use std::time::Instant;
+
+use futures_util::future::join_all;
+use serde_json::Value;
+use skep_proto::names::STANDBY_LABEL;
+use skep_proto::objects::Identified;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{RemoveNetwork, RemoveService, Service, SetStopped, VolumeKind};
+use skep_proto::{Code, Error, Result};
+
+use super::{POLL_INTERVAL, PROXY_WAIT, Takeover, read};
+use crate::cli::{CommandError, CommandResult, Exit};
+use crate::import::docker::{ExistingNames, text};
+use crate::import::docker_volumes::same_host;
+use crate::import::takeover::old::{
+    Activity, OldService, OldSwarm, has_ended, is_running, is_wanted,
+};
+use crate::import::takeover::pause::replicas;
+use crate::import::takeover::setup::{convert, kept_subnets};
+use crate::import::takeover::{LABEL, NewSwarm, is_pending};
+use crate::ui::Ui;
+
+const UNFINISHED: &str = "going back is unfinished: run the command again with --back";
+
+impl Takeover<'_> {
+    /// Returns these services to the Docker Swarm. `has_started`: a task of this swarm may have run.
+    pub(super) async fn go_back(
+        &self,
+        ui: &mut Ui,
+        services: &[&OldService],
+        has_started: bool,
+    ) -> CommandResult {
+        // Nothing is stopped here unless the Docker Swarm answers.
+        let old = self
+            .docker
+            .survey()
+            .await
+            .map_err(|error| error.hint(UNFINISHED))?;
+        let current = old
+            .services
+            .iter()
+            .filter(|now| services.iter().any(|s| s.id == now.id));
+        let mut current: Vec<OldService> = current.cloned().collect();
+        let is_paused = |service: &OldService| service.activity == Activity::Paused;
+        let any_paused = current.iter().any(is_paused);
+        if any_paused {
+            ui.status("Going back to the Docker Swarm");
+        }
+        match self.withdraw(ui, &old, &mut current, has_started).await {
+            Ok(()) => {}
+            Err(error) if has_started => {
+                ui.error(&error);
+                ui.hint(UNFINISHED);
+                return Err(CommandError::said(Exit::Failed));
+            }
+            Err(error) => ui.warning(&format!(
+                "the services of this swarm stay on standby: {error}"
+            )),
+        }
+        if !any_paused {
+            ui.status("The services of the Docker Swarm are unchanged.");
+            return Ok(());
+        }
+        current.retain(is_paused);
+        let (proxies, backends): (Vec<_>, Vec<_>) = current.iter().partition(|s| s.reads_swarm);
+        let (done, awaited) = tokio::sync::oneshot::channel();
+        let backends = async {
+            let results = join_all(backends.iter().map(|s| self.resume(&old, s))).await;
+            let _ = done.send(());
+            results
+        };
+        let proxies = async {
+            let _ = tokio::time::timeout(PROXY_WAIT, awaited).await;
+            join_all(proxies.iter().map(|s| self.resume(&old, s))).await
+        };
+        let (backends, proxies) = tokio::join!(backends, proxies);
+        let errors: Vec<Error> = backends
+            .into_iter()
+            .chain(proxies)
+            .filter_map(Result::err)
+            .collect();
+        errors.iter().for_each(|error| ui.error(error));
+        if !errors.is_empty() {
+            return Err(CommandError::said(Exit::Failed));
+        }
+        ui.status("The Docker Swarm runs the services again.");
+        Ok(())
+    }
+
+    /// Stops the services in this swarm, and updates their records with volumes that have moved.
+    async fn withdraw(
+        &self,
+        ui: &mut Ui,
+        old: &OldSwarm,
+        services: &mut [OldService],
+        has_started: bool,
+    ) -> Result<()> {
+        let new = read(&self.client).await?;
+        let mut own = Vec::new();
+        for service in services.iter_mut() {
+            let Some(found) = new.service(&service.name) else {
+                continue;
+            };
+            let is_idle = found.is_stopped()
+                || (found.replicas() == 0 && !found.is_global() && !found.is_job());
+            if service.activity == Activity::Paused {
+                self.follow_volumes(old, &new, found, service).await?;
+            } else if !is_pending(found) && !is_idle {
+                ui.warning(&format!(
+                    "service {} stays in this swarm, because no takeover has paused it",
+                    service.name
+                ));
+                continue;
+            }
+            own.push(found.clone());
+        }
+        self.retire(&own, has_started).await?;
+        let all: Vec<&OldService> = services.iter().collect();
+        let kept = kept_subnets(&convert(old, &all, &ExistingNames::default()));
+        if kept.is_empty() {
+            return Ok(());
+        }
+        // The engines need these subnets for Docker's networks again.
+        let services = own.iter().map(|s| {
+            Verb::RemoveService(RemoveService {
+                service: s.id().to_owned(),
+            })
+        });
+        let networks = new
+            .networks
+            .iter()
+            .filter(|n| kept.iter().any(|name| name == n.name()));
+        let networks = networks.map(|n| {
+            Verb::RemoveNetwork(RemoveNetwork {
+                network: n.id().to_owned(),
+            })
+        });
+        for verb in services.chain(networks) {
+            if let Err(error) = self.client.write(verb).await {
+                ui.warning(&error.to_string());
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the hosts on which the service's volumes are now.
+    async fn follow_volumes(
+        &self,
+        old: &OldSwarm,
+        new: &NewSwarm,
+        own: &Service,
+        service: &mut OldService,
+    ) -> Result<()> {
+        let tasks = self.tasks(std::slice::from_ref(own)).await?;
+        for volume in new
+            .volumes
+            .iter()
+            .filter(|v| v.kind() == VolumeKind::Single)
+        {
+            let users = tasks
+                .iter()
+                .filter(|t| t.slot != 0 && t.volumes.contains(&volume.name));
+            let slots: Vec<u64> = users.map(|task| task.slot).collect();
+            let (Some(copy), false) = (volume.current(), slots.is_empty()) else {
+                continue;
+            };
+            let name = &volume.name;
+            if volume.active_move().is_some() {
+                return Err(Error::precondition(format!("volume {name} is being moved"))
+                    .hint("wait until the move has ended"));
+            }
+            let is_holder = |node: &&Value| {
+                old.is_up(text(node, "/ID"))
+                    && same_host(node, &new.nodes).is_some_and(|n| n.id() == copy.node_id)
+            };
+            let Some(node) = old.objects.nodes.iter().find(is_holder) else {
+                let message = format!(
+                    "volume {name} is on {}, which is not a ready node of the Docker Swarm",
+                    copy.hostname
+                );
+                return Err(Error::precondition(message)
+                    .hint(format!("skep volume move {name} NODE takes it to one")));
+            };
+            let is_alone = service.record.tasks.len() == 1;
+            for task in &mut service.record.tasks {
+                if is_alone || slots.contains(&task.slot) {
+                    text(node, "/ID").clone_into(&mut task.node);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops services of this swarm and puts them on standby, so that only a takeover starts them again.
+    /// With `wait`, returns when their containers have ended.
+    pub(super) async fn retire(&self, services: &[Service], wait: bool) -> Result<()> {
+        for service in services {
+            let mut service = service.clone();
+            let began = Instant::now();
+            loop {
+                let mark = self.update(&service, |spec| {
+                    spec.labels.insert(LABEL.into(), "pending".into());
+                    spec.labels.insert(STANDBY_LABEL.into(), "true".into());
+                });
+                match mark.await {
+                    Err(error)
+                        if error.code() == Code::OutOfSequence
+                            && began.elapsed() < self.client.timeout() =>
+                    {
+                        service = self.client.service(service.id()).await?;
+                    }
+                    result => break result?,
+                }
+            }
+            let stop = SetStopped {
+                service: service.id().to_owned(),
+                stopped: true,
+            };
+            self.client.write(Verb::SetStopped(stop)).await?;
+        }
+        let began = Instant::now();
+        loop {
+            let tasks = if wait {
+                self.tasks(services).await?
+            } else {
+                Vec::new()
+            };
+            let Some(task) = tasks
+                .iter()
+                .find(|task| task.is_placed() && !task.is_terminal())
+            else {
+                return Ok(());
+            };
+            if began.elapsed() >= self.args.switch_timeout {
+                let message = format!(
+                    "task {} has not stopped, and may still use its data",
+                    task.short_name()
+                );
+                let hint = format!(
+                    "skep service ps {} shows its node; if that is off for good, remove it: skep node rm --force",
+                    task.service_name
+                );
+                return Err(Error::new(Code::Timeout, message).hint(hint));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Starts a paused service of the Docker Swarm on the hosts that it needs, and restores its spec.
+    async fn resume(&self, old: &OldSwarm, service: &OldService) -> Result<()> {
+        let (id, record) = (&service.id, &service.record);
+        let began = Instant::now();
+        let until = async |what: &str, is_done: &dyn Fn(&[Value]) -> bool| loop {
+            let tasks = self
+                .docker
+                .tasks(&[id])
+                .await
+                .map_err(|e| e.hint(UNFINISHED))?;
+            if is_done(&tasks) {
+                return Ok(tasks);
+            }
+            if began.elapsed() >= self.args.switch_timeout {
+                let errors = tasks.iter().map(|task| text(task, "/Status/Err"));
+                let error = errors.max().filter(|error| !error.is_empty());
+                let why = error.map(|error| format!(" ({error})")).unwrap_or_default();
+                let what = format!("service {} {what} in the Docker Swarm{why}", service.name);
+                return Err(Error::new(Code::Timeout, what).hint(UNFINISHED));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        let is_stopping =
+            |t: &Value| !is_wanted(t) && !has_ended(t) && old.is_up(text(t, "/NodeID"));
+        let are_running =
+            |tasks: &[Value]| tasks.iter().filter(|t| is_running(t)).count() >= record.running();
+        if !service.claims.is_empty() {
+            // Docker would not let a new task wait for one that the pause is still stopping.
+            until("has not stopped", &|tasks| !tasks.iter().any(is_stopping)).await?;
+        }
+        let steps = match service.host_claim() {
+            Some(_) => record.steps(&service.spec, &old.objects.nodes),
+            None => Vec::new(),
+        };
+        for step in &steps {
+            // An interrupted run may have got further.
+            let advance = |spec: &Value| {
+                if replicas(spec) < replicas(step) {
+                    step.clone()
+                } else {
+                    spec.clone()
+                }
+            };
+            self.docker
+                .update(id, advance)
+                .await
+                .map_err(|e| e.hint(UNFINISHED))?;
+            let is_placed = |t: &&Value| is_wanted(t) && !text(t, "/NodeID").is_empty();
+            until("has no node", &|tasks| {
+                Some(tasks.iter().filter(is_placed).count() as u64) >= replicas(step)
+            })
+            .await?;
+        }
+        if !steps.is_empty() {
+            until("does not run", &are_running).await?;
+        }
+        self.docker
+            .update(id, |spec| record.original(spec))
+            .await
+            .map_err(|e| e.hint(UNFINISHED))?;
+        let tasks = until("does not run", &are_running).await?;
+        let has_slot_volumes = service
+            .claims
+            .iter()
+            .any(|claim| claim.to_string().contains(".Task.Slot"));
+        for task in tasks
+            .iter()
+            .filter(|task| has_slot_volumes && !steps.is_empty() && is_wanted(task))
+        {
+            let slot = task.get("Slot").and_then(Value::as_u64).unwrap_or(0);
+            let before = record.tasks.iter().find(|placed| placed.slot == slot);
+            if let Some(before) = before.filter(|placed| placed.node != text(task, "/NodeID")) {
+                let message = format!(
+                    "Docker has placed {}.{slot} on {}, but its volume is on {}",
+                    service.name,
+                    old.hostname(text(task, "/NodeID")),
+                    old.hostname(&before.node)
+                );
+                let hint = "the data is intact; pause the other nodes with docker node update, and remove that container";
+                return Err(Error::precondition(message).hint(hint));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,459 @@
+//! The way forward: prepares the new containers, switches to them, and verifies them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use serde_json::Value;
+use skep_proto::names::STANDBY_LABEL;
+use skep_proto::objects::Identified;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{HostCheck, ReplaceTask, Service, Task, TaskState};
+use skep_proto::{Error, Result};
+
+use super::{PROXY_WAIT, Signals, Takeover, timeout};
+use crate::cli::CommandResult;
+use crate::cli::node::change;
+use crate::import::docker::text;
+use crate::import::takeover::LABEL;
+use crate::import::takeover::old::{Activity, OldService, OldSwarm, has_ended, tasks_of};
+use crate::import::takeover::setup::Setup;
+use crate::import::takeover::watch::{Status, Watch};
+use crate::ui::{Progress, Ui};
+
+/// Interval between attempts of the command that verifies.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Progress of each service, by name.
+type Statuses = BTreeMap<String, Status>;
+
+impl Takeover<'_> {
+    /// Sets `has_started` before the first new task may start.
+    pub(super) async fn forward(
+        &self,
+        ui: &mut Ui,
+        signals: &mut Signals,
+        old: &OldSwarm,
+        setup: &Setup<'_>,
+        has_started: &mut bool,
+    ) -> Result<()> {
+        self.copy_secrets(ui, signals, setup, old).await?;
+        let is_cold = !setup.kept_subnets.is_empty();
+        let mut services = Vec::new();
+        if !is_cold {
+            services = self.prepare(ui, signals, setup).await?;
+        }
+        self.check_unchanged(setup).await?;
+        signals.or(async {}).await?;
+        ui.status("Stopping the tasks of the Docker Swarm");
+        let paused_at = Instant::now();
+        let active = setup
+            .members
+            .iter()
+            .filter(|m| m.old.activity != Activity::Dormant);
+        let pauses = active.map(|m| {
+            self.docker
+                .update(&m.old.id, |spec| m.old.record.paused(spec))
+        });
+        join_all(pauses).await.into_iter().collect::<Result<()>>()?;
+        if is_cold {
+            while let Some(service) = self.still_running(old, setup).await?.first() {
+                self.check_time(
+                    paused_at,
+                    &format!("service {} has not stopped", service.name),
+                )?;
+                signals.tick().await?;
+            }
+            services = self.prepare(ui, signals, setup).await?;
+        }
+        let mut progress = ui.progress(false);
+        let mut switch = Switch {
+            setup,
+            services: &services,
+            watch: Watch::new(TaskState::Running, self.args.retry_for),
+            paused_at,
+            has_started,
+        };
+        let result = self.switch(&mut progress, signals, old, &mut switch).await;
+        progress.end();
+        result
+    }
+
+    /// Creates the objects, and waits until the services' containers exist. Returns the services, in
+    /// the order of the members.
+    async fn prepare(
+        &self,
+        ui: &mut Ui,
+        signals: &mut Signals,
+        setup: &Setup<'_>,
+    ) -> Result<Vec<Service>> {
+        for (node, labels) in &setup.labels {
+            ui.status(&format!("node {node}: add labels"));
+            let add = change(&self.client, node, |spec| {
+                spec.labels.extend(labels.clone());
+                Ok(())
+            });
+            add.await?;
+        }
+        for step in &setup.steps {
+            signals.or(async {}).await?;
+            ui.status(&step.text);
+            if let Verb::RemoveService(remove) = &step.verb {
+                // Once it is removed, nobody can tell whether its containers still run.
+                let service = self.client.service(&remove.service).await?;
+                self.retire(&[service], true).await?;
+            }
+            let response = self.client.write(step.verb.clone()).await?;
+            response.warnings.iter().for_each(|w| ui.warning(w));
+        }
+        let mut services = Vec::new();
+        for member in &setup.members {
+            services.push(self.client.service(&member.old.name).await?);
+        }
+        ui.status("Preparing images and containers");
+        let mut progress = ui.progress(false);
+        let prepared = self
+            .await_prepared(&mut progress, signals, setup, &services)
+            .await;
+        progress.end();
+        let tasks = prepared?;
+        for (member, service) in setup.members.iter().zip(&services) {
+            let has_task = |id: &str| {
+                own(&tasks, service)
+                    .iter()
+                    .any(|t| t.is_live() && t.node_id == id)
+            };
+            if let Some(node) = member.hosts.iter().find(|node| !has_task(node.id()))
+                && let Some(claim) = member.old.host_claim()
+            {
+                return Err(Error::precondition(format!(
+                    "service {} uses {claim} on {}, but gets no task there in this swarm",
+                    service.name(),
+                    node.hostname()
+                ))
+                .hint("compare its constraints with the node's labels and role"));
+            }
+        }
+        self.await_networks(signals, &tasks).await?;
+        Ok(services)
+    }
+
+    async fn await_prepared(
+        &self,
+        progress: &mut Progress<'_>,
+        signals: &mut Signals,
+        setup: &Setup<'_>,
+        services: &[Service],
+    ) -> Result<Vec<Task>> {
+        let mut watch = Watch::new(TaskState::Ready, self.args.retry_for);
+        let began = Instant::now();
+        loop {
+            let tasks = self.tasks(services).await?;
+            let mut statuses = Statuses::new();
+            for (member, service) in setup.members.iter().zip(services) {
+                let status = watch.observe(member.old, &own(&tasks, service), Instant::now())?;
+                statuses.insert(member.old.name.clone(), status);
+            }
+            show(progress, &statuses);
+            let Some(late) = first_missing(&statuses) else {
+                return Ok(tasks);
+            };
+            if began.elapsed() >= self.args.prepare_timeout {
+                return Err(timeout(
+                    &late,
+                    self.args.prepare_timeout,
+                    "--prepare-timeout",
+                ));
+            }
+            if !setup.kept_subnets.is_empty() {
+                self.retry(&statuses).await;
+            }
+            signals.tick().await?;
+        }
+    }
+
+    /// Waits until the hosts of the tasks have set up their networks without a fault.
+    async fn await_networks(&self, signals: &mut Signals, tasks: &[Task]) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            let hosts = self.client.check_networks().await?;
+            let is_used = |host: &&HostCheck| {
+                tasks
+                    .iter()
+                    .any(|t| t.is_live() && t.node_id == host.node_id)
+            };
+            let fault = hosts.iter().filter(is_used).find_map(|host| {
+                Some(format!(
+                    "the networks of {} do not work: {}",
+                    host.hostname,
+                    host.report.as_ref()?.faults.first()?
+                ))
+            });
+            match fault {
+                None => return Ok(()),
+                Some(fault) if began.elapsed() >= self.args.retry_for => {
+                    return Err(
+                        Error::precondition(fault).hint("skep network check lists all faults")
+                    );
+                }
+                Some(_) => signals.tick().await?,
+            }
+        }
+    }
+
+    /// Fails if a service was changed, or its data has got another host, since the takeover was planned.
+    async fn check_unchanged(&self, setup: &Setup<'_>) -> Result<()> {
+        let now = self.docker.survey().await?;
+        for before in setup.members.iter().map(|member| member.old) {
+            let is_same = |now: &OldService| {
+                let places = |s: &OldService| {
+                    Vec::from_iter(s.record.tasks.iter().map(|t| (t.slot, t.node.clone())))
+                };
+                now.id == before.id
+                    && now.spec == before.spec
+                    && now.activity == before.activity
+                    && (before.host_claim().is_none() || places(now) == places(before))
+            };
+            if !now.services.iter().any(is_same) {
+                let message = format!(
+                    "service {} has changed in the Docker Swarm meanwhile",
+                    before.name
+                );
+                return Err(Error::precondition(message).hint("run the command again"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the services that may still have a container in the Docker Swarm.
+    async fn still_running<'a>(
+        &self,
+        old: &OldSwarm,
+        setup: &Setup<'a>,
+    ) -> Result<Vec<&'a OldService>> {
+        let services = setup.members.iter().map(|member| member.old);
+        let ids: Vec<&str> = services
+            .clone()
+            .map(|service| service.id.as_str())
+            .collect();
+        let tasks = self.docker.tasks(&ids).await?;
+        // Nodes that were down from the start never report. None of them has a task with a claim.
+        let may_run = |task: &Value| {
+            let node = text(task, "/NodeID");
+            !has_ended(task) && (node.is_empty() || old.is_up(node))
+        };
+        Ok(services
+            .filter(|service| tasks_of(&service.id, &tasks).any(may_run))
+            .collect())
+    }
+
+    fn check_time(&self, paused_at: Instant, what: &str) -> Result<()> {
+        match paused_at.elapsed() < self.args.switch_timeout {
+            true => Ok(()),
+            false => Err(timeout(what, self.args.switch_timeout, "--switch-timeout")),
+        }
+    }
+
+    /// Replaces tasks that wait for their restart delay. One that has started meanwhile may be refused.
+    async fn retry(&self, statuses: &Statuses) {
+        for task in statuses.values().flat_map(|status| &status.retry) {
+            let replace = ReplaceTask { task: task.clone() };
+            let _ = self.client.write(Verb::ReplaceTask(replace)).await;
+        }
+    }
+
+    /// Starts each service as soon as it may, and waits until all have run for the monitor period.
+    async fn switch(
+        &self,
+        progress: &mut Progress<'_>,
+        signals: &mut Signals,
+        old: &OldSwarm,
+        switch: &mut Switch<'_>,
+    ) -> Result<()> {
+        let started = switch.services.iter().filter(|service| !is_held(service));
+        let mut started: BTreeSet<&str> = started.map(Service::id).collect();
+        let mut backends_started_at = None;
+        let mut running = self.still_running(old, switch.setup).await?;
+        // Since when all have been there, and the number of failures until then.
+        let mut stable: Option<(Instant, usize)> = None;
+        let mut is_verified = self.args.verify.is_none();
+        loop {
+            let tasks = self.tasks(switch.services).await?;
+            let statuses = switch.observe(&tasks, &started)?;
+            show(progress, &statuses);
+            self.retry(&statuses).await;
+
+            let pairs = || {
+                switch
+                    .setup
+                    .members
+                    .iter()
+                    .map(|m| m.old)
+                    .zip(switch.services)
+            };
+            let backends = || pairs().filter(|(old, _)| !old.reads_swarm);
+            if backends().all(|(_, service)| started.contains(service.id())) {
+                backends_started_at.get_or_insert_with(Instant::now);
+            }
+            let are_there =
+                backends().all(|(old, _)| statuses.get(&old.name).is_some_and(|s| s.is_there));
+            let may_proxy =
+                are_there || backends_started_at.is_some_and(|at| at.elapsed() >= PROXY_WAIT);
+            let due = pairs().filter(|(old, service)| {
+                !started.contains(service.id())
+                    && (may_proxy || !old.reads_swarm)
+                    && !running.iter().any(|other| old.waits_for(other))
+            });
+            let due: Vec<&Service> = due.map(|(_, service)| service).collect();
+            *switch.has_started |= !due.is_empty();
+            let starts = due.iter().map(|service| {
+                self.update(service, |spec| drop(spec.labels.remove(STANDBY_LABEL)))
+            });
+            join_all(starts).await.into_iter().collect::<Result<()>>()?;
+            started.extend(due.iter().map(|service| service.id()));
+
+            let stopping = running
+                .first()
+                .map(|old| format!("service {} has not stopped in the Docker Swarm", old.name));
+            if let Some(late) = stopping.or_else(|| first_missing(&statuses)) {
+                stable = None;
+                self.check_time(switch.paused_at, &late)?;
+            } else if let Some((since, failures)) = stable {
+                if failures != switch.watch.failures() {
+                    stable = None;
+                    self.check_time(switch.paused_at, "tasks still fail")?;
+                } else if !is_verified {
+                    self.verify(signals).await?;
+                    is_verified = true;
+                } else if since.elapsed() >= self.args.monitor {
+                    return Ok(());
+                }
+            } else {
+                stable = Some((Instant::now(), switch.watch.failures()));
+                progress.footer(&format!(
+                    "All tasks run after {:.1?}; verifying them for {:?}",
+                    switch.paused_at.elapsed(),
+                    self.args.monitor
+                ));
+            }
+            signals.tick().await?;
+            if !running.is_empty() {
+                running = self.still_running(old, switch.setup).await?;
+            }
+        }
+    }
+
+    /// Runs the user's command until it succeeds.
+    async fn verify(&self, signals: &mut Signals) -> Result<()> {
+        let Some(script) = &self.args.verify else {
+            return Ok(());
+        };
+        let mut outcome = "has not ended".to_owned();
+        let attempts = async {
+            loop {
+                let mut command = tokio::process::Command::new("sh");
+                command
+                    .args(["-c", script])
+                    .stdin(Stdio::null())
+                    .stdout(Stdio::null());
+                outcome = match command.kill_on_drop(true).status().await {
+                    Ok(status) if status.success() => return,
+                    Ok(status) => format!("has failed ({status})"),
+                    Err(error) => format!("cannot be run: {error}"),
+                };
+                tokio::time::sleep(VERIFY_INTERVAL).await;
+            }
+        };
+        let limit = self.args.retry_for.max(VERIFY_INTERVAL);
+        let result = signals.or(tokio::time::timeout(limit, attempts)).await?;
+        result.map_err(|_| Error::precondition(format!("the command of --verify {outcome}")))
+    }
+
+    /// Marks the takeover as done, and drops the constraints that kept the tasks on their hosts.
+    pub(super) async fn commit(&self, ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
+        for member in &setup.members {
+            let commit = async {
+                let service = self.client.service(&member.old.name).await?;
+                self.update(&service, |spec| {
+                    spec.labels.remove(LABEL);
+                    let placement = spec
+                        .task
+                        .get_or_insert_default()
+                        .placement
+                        .get_or_insert_default();
+                    placement.constraints.clone_from(&member.constraints);
+                })
+                .await
+            };
+            let hint = "the services run in this swarm; run the command again to finish";
+            commit.await.map_err(|error| error.hint(hint))?;
+        }
+        for member in &setup.members {
+            ui.line(&format!("service {}: taken over", member.old.name))?;
+        }
+        ui.status(
+            "The Docker Swarm keeps the services without tasks, so that --back can return them.",
+        );
+        Ok(())
+    }
+}
+
+/// State of the switch.
+struct Switch<'a> {
+    setup: &'a Setup<'a>,
+    /// As they were prepared, in the order of the members. Starting one fails if it has changed since.
+    services: &'a [Service],
+    watch: Watch,
+    paused_at: Instant,
+    has_started: &'a mut bool,
+}
+
+impl Switch<'_> {
+    fn observe(&mut self, tasks: &[Task], started: &BTreeSet<&str>) -> Result<Statuses> {
+        let mut statuses = Statuses::new();
+        for (member, service) in self.setup.members.iter().zip(self.services) {
+            let status = match started.contains(service.id()) {
+                true => self
+                    .watch
+                    .observe(member.old, &own(tasks, service), Instant::now())?,
+                false => Status {
+                    is_there: false,
+                    text: "waiting for its turn".into(),
+                    retry: Vec::new(),
+                },
+            };
+            statuses.insert(member.old.name.clone(), status);
+        }
+        Ok(statuses)
+    }
+}
+
+/// Whether the service still has the label of a standby, which a job has too.
+fn is_held(service: &Service) -> bool {
+    let spec = service.spec.as_ref();
+    spec.is_some_and(|spec| spec.labels.contains_key(STANDBY_LABEL))
+}
+
+fn own<'a>(tasks: &'a [Task], service: &Service) -> Vec<&'a Task> {
+    tasks
+        .iter()
+        .filter(|t| t.service_id == service.id())
+        .collect()
+}
+
+fn show(progress: &mut Progress<'_>, statuses: &Statuses) {
+    let row = |(name, status): (&String, &Status)| {
+        (
+            format!("service {name}"),
+            format!("  {name}: {}", status.text),
+        )
+    };
+    progress.rows(&statuses.iter().map(row).collect());
+}
+
+/// Describes the first service that has not reached its goal.
+fn first_missing(statuses: &Statuses) -> Option<String> {
+    let (name, status) = statuses.iter().find(|(_, status)| !status.is_there)?;
+    Some(format!("service {name} is not ready ({})", status.text))
+}

@@ -1,0 +1,383 @@
+//! `skep import takeover`: moves running stacks from a Docker Swarm on the same hosts to this swarm.
+//!
+//! Invariant: a container of one swarm starts only after those of the other swarm that use the same
+//! data have ended. Signals are noticed between requests only, so no write is in flight when the
+//! command goes back.
+
+mod back;
+mod forward;
+mod secrets;
+
+use std::time::Duration;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{FileSpec, Kind, Service, ServiceSpec, Task, UpdateService, VolumesRequest};
+use skep_proto::{Code, Error, Result};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use super::swarm::DockerSwarm;
+use crate::cli::service::registry::authorize;
+use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
+use crate::client::{Client, term};
+use crate::import::docker::text;
+use crate::import::takeover::NewSwarm;
+use crate::import::takeover::old::{Activity, OldService, OldSwarm, is_running, tasks_of};
+use crate::import::takeover::setup::{Findings, Setup, check_return, create_file};
+use crate::ui::Ui;
+
+/// Interval at which both swarms are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Longest wait of a proxy for the services behind it. Traefik looks them up at this interval, so one
+/// that started just before them would not route to them for this long.
+const PROXY_WAIT: Duration = Duration::from_secs(15);
+
+/// Move running stacks over from a Docker Swarm on the same hosts
+///
+/// Checks the stacks, copies their secrets, and prepares images and containers while the Docker
+/// Swarm keeps serving. Then stops the old tasks, starts the new ones on the same data, and verifies
+/// them. On a failure or Ctrl-C the Docker Swarm gets the stacks back. If the command is killed, run
+/// it again to finish, or with --back.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Docker Engine of a manager of the Docker Swarm, such as unix:///var/run/docker.sock
+    #[arg(long, value_name = "SOCKET")]
+    from_docker: String,
+    /// Stack or service of the Docker Swarm; name all that share a network
+    #[arg(value_name = "STACK", required_unless_present = "all")]
+    stacks: Vec<String>,
+    /// Move all services of the Docker Swarm
+    #[arg(long, conflicts_with = "stacks")]
+    all: bool,
+    /// Check and show what would be done, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Stop the stacks here, and let the Docker Swarm run them again
+    #[arg(long, conflicts_with_all = ["verify", "with_registry_auth"])]
+    back: bool,
+    /// Go on although connected services stay behind, or subnets overlap
+    #[arg(long)]
+    force: bool,
+    /// Shell command that has to succeed after the switch, such as 'curl -f https://example.com'
+    #[arg(long, value_name = "COMMAND")]
+    verify: Option<String>,
+    /// Send the registry credentials of docker login with the services
+    #[arg(long)]
+    with_registry_auth: bool,
+    /// Time for fetching images and creating containers
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
+    prepare_timeout: Duration,
+    /// Time for the old tasks to stop and the new ones to become healthy
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
+    switch_timeout: Duration,
+    /// Time for which failing tasks and a failing --verify are tried again
+    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = duration)]
+    retry_for: Duration,
+    /// Time for which the new tasks have to run without a failure
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    monitor: Duration,
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    let ns = u64::try_from(parse::duration(text)?);
+    ns.map(Duration::from_nanos)
+        .map_err(|_| "must not be negative".to_owned())
+}
+
+/// Both swarms, and the settings of a takeover.
+struct Takeover<'a> {
+    args: &'a Args,
+    client: Client,
+    docker: DockerSwarm,
+}
+
+/// Signals that ask the command to end.
+struct Signals([Signal; 3]);
+
+impl Signals {
+    fn catch() -> std::io::Result<Self> {
+        let [a, b, c] = [
+            SignalKind::interrupt(),
+            SignalKind::terminate(),
+            SignalKind::hangup(),
+        ]
+        .map(signal);
+        Ok(Self([a?, b?, c?]))
+    }
+
+    /// Awaits `work`, which must be safe to cancel, unless a signal has arrived or arrives meanwhile.
+    async fn or<T>(&mut self, work: impl Future<Output = T>) -> Result<T> {
+        let [a, b, c] = &mut self.0;
+        tokio::select! {
+            biased;
+            _ = a.recv() => {}
+            _ = b.recv() => {}
+            _ = c.recv() => {}
+            done = work => return Ok(done),
+        }
+        Err(Error::precondition("the takeover was interrupted"))
+    }
+
+    /// Waits until the next poll is due.
+    async fn tick(&mut self) -> Result<()> {
+        self.or(tokio::time::sleep(POLL_INTERVAL)).await
+    }
+}
+
+pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    let takeover = Takeover {
+        args,
+        docker: DockerSwarm::at(&args.from_docker)?,
+        client: session.client().await?,
+    };
+    let (old, new) = tokio::try_join!(takeover.docker.survey(), read(&takeover.client))?;
+    if new.nodes.iter().any(|node| !old.node(node.id()).is_null()) {
+        let error = Error::invalid(
+            "--from-docker",
+            format!("{} leads to this swarm", args.from_docker),
+        );
+        return Err(error
+            .hint("name the Docker Engine's own socket on a manager of the Docker Swarm")
+            .into());
+    }
+    let selected = old.select(&args.stacks)?;
+    match args.back {
+        true => takeover.give_back(ui, &old, &selected).await,
+        false => takeover.take(ui, &old, &new, &selected).await,
+    }
+}
+
+/// Reads the objects of this swarm.
+pub(super) async fn read(client: &Client) -> Result<NewSwarm> {
+    let (cluster, nodes, services, mut networks, volumes, names) = tokio::try_join!(
+        client.cluster(),
+        client.nodes(Vec::new()),
+        client.services(Vec::new()),
+        client.networks(Vec::new()),
+        client.volume_records(),
+        super::docker::here(client),
+    )?;
+    networks.retain(|network| !network.removed);
+    Ok(NewSwarm {
+        level: cluster.level,
+        cluster: cluster.spec.unwrap_or_default(),
+        nodes,
+        services,
+        networks,
+        volumes,
+        names,
+    })
+}
+
+impl Takeover<'_> {
+    async fn take(
+        &self,
+        ui: &mut Ui,
+        old: &OldSwarm,
+        new: &NewSwarm,
+        selected: &[&OldService],
+    ) -> CommandResult {
+        let mut setup = Setup::new(old, new, selected)?;
+        let members: Vec<&OldService> = setup.members.iter().map(|member| member.old).collect();
+        if members.is_empty() && setup.findings.refusals.is_empty() {
+            ui.status("There is nothing left to take over.");
+            return Ok(());
+        }
+        let is_resumed = members
+            .iter()
+            .any(|service| service.activity == Activity::Paused);
+        if is_resumed {
+            ui.status("Continuing an interrupted takeover.");
+        }
+        self.check(ui, old, &mut setup).await?;
+        if !self.report(ui, &setup.findings) {
+            ui.status(match is_resumed {
+                true => {
+                    "The takeover is unfinished; --back returns the services to the Docker Swarm."
+                }
+                false => "Nothing was changed.",
+            });
+            return Err(CommandError::said(Exit::Failed));
+        }
+        if self.args.dry_run {
+            return show(ui, &setup);
+        }
+        let mut signals = Signals::catch()?;
+        // The services of an earlier run may have containers, whatever their state.
+        let mut has_started = members.iter().any(|s| new.service(&s.name).is_some());
+        let Err(error) = self
+            .forward(ui, &mut signals, old, &setup, &mut has_started)
+            .await
+        else {
+            return self.commit(ui, &setup).await;
+        };
+        ui.error(&error);
+        self.go_back(ui, &members, has_started).await?;
+        Err(CommandError::said(Exit::Failed))
+    }
+
+    async fn give_back(
+        &self,
+        ui: &mut Ui,
+        old: &OldSwarm,
+        selected: &[&OldService],
+    ) -> CommandResult {
+        if !self.report(ui, &check_return(old, selected)) {
+            ui.status("Nothing was changed.");
+            return Err(CommandError::said(Exit::Failed));
+        }
+        if self.args.dry_run {
+            for service in selected.iter().filter(|s| s.activity == Activity::Paused) {
+                ui.line(&format!(
+                    "service {}: stop here, then start in the Docker Swarm",
+                    service.name
+                ))?;
+            }
+            return Ok(());
+        }
+        // Ending halfway would leave the services running nowhere.
+        let _ignored = Signals::catch()?;
+        self.go_back(ui, selected, true).await
+    }
+
+    /// Adds the findings that need further requests: writes that would be refused, and lost volumes.
+    async fn check(&self, ui: &mut Ui, old: &OldSwarm, setup: &mut Setup<'_>) -> Result<()> {
+        if !setup.findings.refusals.is_empty() {
+            return Ok(());
+        }
+        let placeholder = |name: &str| FileSpec {
+            name: name.to_owned(),
+            data: b"-".to_vec(),
+            ..FileSpec::default()
+        };
+        let secrets = setup.secrets.iter();
+        let mut verbs: Vec<Verb> = secrets
+            .map(|s| create_file(Kind::Secret, placeholder(&s.name)))
+            .collect();
+        let first_step = verbs.len();
+        for step in &mut setup.steps {
+            if let Verb::CreateService(create) = &mut step.verb
+                && let Some(task) = create.spec.as_mut().and_then(|spec| spec.task.as_mut())
+                && self.args.with_registry_auth
+            {
+                authorize(ui, task).await?;
+            }
+            verbs.push(match &step.verb {
+                // All configs together may exceed the size of a request.
+                Verb::CreateFile(create) => {
+                    let name = create.spec.as_ref().map_or("", |spec| &spec.name);
+                    create_file(create.kind(), placeholder(name))
+                }
+                verb => verb.clone(),
+            });
+        }
+        for (index, mut error) in self.client.check(verbs).await? {
+            let step = index
+                .checked_sub(first_step)
+                .and_then(|i| setup.steps.get(i));
+            if let Some((object, _)) = step.and_then(|step| step.text.split_once(": ")) {
+                error = error.on(object);
+            }
+            setup.findings.refusals.push(error);
+        }
+        let volumes = self.client.volumes(VolumesRequest {
+            filters: vec![term("anonymous", "true")],
+            ..VolumesRequest::default()
+        });
+        let volumes = volumes.await?.held;
+        for member in &setup.members {
+            let tasks = tasks_of(&member.old.id, &old.tasks).filter(|task| is_running(task));
+            let ids: Vec<&str> = tasks
+                .map(|t| text(t, "/Status/ContainerStatus/ContainerID"))
+                .collect();
+            let mut uses = volumes.iter().flat_map(|held| &held.volume.uses);
+            if let Some(used) = uses.find(|used| ids.contains(&used.container_id.as_str())) {
+                setup.findings.warnings.push(format!(
+                    "service {} has an anonymous volume at {}, which is lost with its container, as at any update",
+                    member.old.name, used.target
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints the findings; returns whether the command may go on.
+    fn report(&self, ui: &mut Ui, findings: &Findings) -> bool {
+        findings
+            .warnings
+            .iter()
+            .for_each(|warning| ui.warning(warning));
+        for risk in &findings.risks {
+            match self.args.force {
+                true => ui.warning(&risk.message),
+                false => ui.error(risk),
+            }
+        }
+        findings.refusals.iter().for_each(|error| ui.error(error));
+        let is_risky = !findings.risks.is_empty() && !self.args.force;
+        if is_risky && findings.refusals.is_empty() {
+            ui.hint("--force goes on nevertheless");
+        }
+        !is_risky && findings.refusals.is_empty()
+    }
+
+    /// Lists the tasks of these services of this swarm.
+    async fn tasks(&self, services: &[Service]) -> Result<Vec<Task>> {
+        if services.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.client
+            .tasks(services.iter().map(|s| term("service", s.id())).collect())
+            .await
+    }
+
+    /// Changes the spec of a service of this swarm, unless somebody has changed it since it was read.
+    async fn update(&self, service: &Service, edit: impl FnOnce(&mut ServiceSpec)) -> Result<()> {
+        let mut spec = service.spec.clone().unwrap_or_default();
+        edit(&mut spec);
+        let update = UpdateService {
+            service: service.id().to_owned(),
+            version: service.meta().version,
+            spec: Some(spec),
+            ..UpdateService::default()
+        };
+        self.client
+            .write(Verb::UpdateService(update))
+            .await
+            .map(drop)
+    }
+}
+
+fn timeout(what: &str, limit: Duration, flag: &str) -> Error {
+    Error::new(Code::Timeout, format!("{what} after {limit:?}"))
+        .hint(format!("{flag} allows more time"))
+}
+
+fn show(ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
+    for (node, labels) in &setup.labels {
+        let labels: Vec<String> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
+        ui.line(&format!("node {node}: add labels {}", labels.join(", ")))?;
+    }
+    for secret in &setup.secrets {
+        ui.line(&format!("secret {}: copy", secret.name))?;
+    }
+    for step in &setup.steps {
+        ui.line(&step.text)?;
+    }
+    for member in setup
+        .members
+        .iter()
+        .filter(|m| m.old.activity != Activity::Dormant)
+    {
+        let hosts: Vec<&str> = member.hosts.iter().map(|node| node.hostname()).collect();
+        let place = match hosts.is_empty() {
+            true => "here".to_owned(),
+            false => format!("on {}", hosts.join(", ")),
+        };
+        ui.line(&format!(
+            "service {}: stop in the Docker Swarm, start {place}",
+            member.old.name
+        ))?;
+    }
+    Ok(())
+}
