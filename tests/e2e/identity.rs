@@ -363,7 +363,7 @@ fn a_root_of_ones_own_takes_over_without_a_restart(lab: &Lab) {
             &wrong,
         ],
     )
-    .expect_refusal(1, &["ca_key", "does not belong"]);
+    .expect_refusal(1, &["--ca-key", "does not belong", "--ca-cert"]);
     assert_eq!(lab.token("worker"), worker);
 
     // The rotation also works through a follower.

@@ -34,7 +34,7 @@ fn tasks_are_spread_over_labels_and_get_resources_of_their_own() {
             "skep/web:1",
         ],
     );
-    refused.expect_refusal(1, &["generic_resources[0].count"]);
+    refused.expect_refusal(1, &["--generic-resource: is 0"]);
 
     // Tasks need the node's permission for host access.
     lab.ok(
