@@ -19,7 +19,7 @@ const UPDATE_ATTEMPTS: usize = 10;
 #[derive(Debug)]
 pub struct DockerSwarm {
     engine: Engine,
-    /// As the user gave it.
+    /// Value of `--from-docker`, for error messages.
     socket: String,
 }
 

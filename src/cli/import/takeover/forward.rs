@@ -402,7 +402,8 @@ impl Takeover<'_> {
 /// State of the switch.
 struct Switch<'a> {
     setup: &'a Setup<'a>,
-    /// As they were prepared, in the order of the members. Starting one fails if it has changed since.
+    /// This swarm's services, in the order of `setup.members`. Each has the version that was
+    /// prepared, so starting it fails if somebody has updated it since.
     services: &'a [Service],
     watch: Watch,
     paused_at: Instant,

@@ -22,8 +22,9 @@ const BUNDLES: [&str; 2] = [
     "/run/containerd/io.containerd.runtime.v2.task/moby",
     "/run/docker/containerd/daemon/io.containerd.runtime.v2.task/moby",
 ];
-/// For how long, and how often, to look for the process of a container that may be about to start.
+/// Timeout for the process of a container that is expected to start.
 const START_WITHIN: Duration = Duration::from_secs(60);
+/// Interval between checks for that process's pid file.
 const START_POLL: Duration = Duration::from_millis(5);
 /// Maximum containers that are expected to start.
 const EXPECTED_MAX: usize = 256;
