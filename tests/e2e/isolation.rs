@@ -112,3 +112,40 @@ fn no_packet_passes_from_one_network_to_another_or_to_the_swarms_own_ports() {
     let heard = lab.heard(target);
     assert!(!heard.contains("forged"), "{heard}");
 }
+
+#[test]
+fn tasks_reach_no_host_that_is_closed_to_them() {
+    let Some(lab) = Lab::swarm(2, 1) else { return };
+    lab.ok(1, &["network", "create", "open"]);
+    lab.ok(1, &["network", "create", "--internal", "--ipv6", "closed"]);
+    // The manager runs no tasks, so the worker is told nothing about it.
+    let [open, closed] = ["open", "closed"].map(|network| {
+        let flags = ["--network", network, "--constraint", "node.role==worker"];
+        lab.create_talkers(network, 1, &[], &flags);
+        lab.until_containers(&[2], network, 1).remove(0)
+    });
+    let flags = ["--network", "host", "--constraint", "node.role==worker"];
+    lab.create_talkers("on-host", 1, &[], &flags);
+    let format = "{{(index .IPAM.Config 0).Gateway}}";
+    let gateway = lab.ok(1, &["network", "inspect", "--format", format, "closed"]);
+    let of_host = [
+        format!("tcp:{}:80", lab.ip(2)),
+        format!("udp:{}:80", lab.ip(2)),
+    ];
+    let by_name = ["tcp:closed:80".to_owned()];
+    for (from, addresses) in [(&open, &of_host[..1]), (&closed, &by_name)] {
+        eventually(CONVERGE, "what is open answers", || {
+            let reached = lab.reached(from, addresses);
+            (reached == addresses)
+                .then_some(())
+                .ok_or(format!("{reached:?}"))
+        });
+    }
+    let at_gateway = format!("tcp:{}:80", gateway.trim());
+    assert_eq!(
+        lab.reached(&closed, &[&of_host[..], &[at_gateway]].concat()),
+        [""; 0]
+    );
+    let of_manager = [2377, 7946].map(|port| format!("tcp:{}:{port}", lab.ip(1)));
+    assert_eq!(lab.reached(&open, &of_manager), [""; 0]);
+}

@@ -33,4 +33,4 @@ pub use peer::{CERT_BACKDATE_NS, Caller, Inside, Peer, PeerInfo, PeerRole, calle
 pub use serve::{
     AcceptOptions, Accepted, accept, accept_apart, accept_by_role, accept_on, accept_with, listen,
 };
-pub use socket::tune;
+pub use socket::{TASK_SOURCE_PORTS, tune};

@@ -68,6 +68,7 @@ pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
     socket.set_reuseaddr(true)?;
+    super::socket::ignore_tasks(&socket)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
 }

@@ -1,10 +1,11 @@
 //! TCP options for connections between nodes.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
+use socket2::{SockFilter, SockRef, TcpKeepalive};
+use tokio::net::{TcpSocket, TcpStream};
 
 /// TCP keepalive: idle time before the first probe, and interval between
 /// probes. Detects a host that has disappeared without closing its connections.
@@ -26,6 +27,27 @@ pub fn tune(tcp: &TcpStream, user_timeout: Duration) -> io::Result<()> {
         socket.set_tcp_user_timeout(Some(user_timeout))?;
     }
     Ok(())
+}
+
+/// Source ports that tasks' connections to managers and nodes get when they leave their host. Listeners
+/// ignore them, so no host has to know the addresses of all others. No client chooses such a port.
+pub const TASK_SOURCE_PORTS: RangeInclusive<u32> = 600..=1023;
+
+/// Has the kernel drop the packets from [`TASK_SOURCE_PORTS`] before a handshake. Unlike a firewall
+/// rule, this also works on a host that carries no network.
+pub(super) fn ignore_tasks(listener: &TcpSocket) -> io::Result<()> {
+    // Opcodes of classic BPF. The filter of a TCP socket sees a packet from its TCP header on.
+    const LOAD_HALF_WORD: u16 = 0x28;
+    const JUMP_IF_AT_LEAST: u16 = 0x35;
+    const JUMP_IF_GREATER: u16 = 0x25;
+    const KEEP_BYTES: u16 = 0x06;
+    SockRef::from(listener).attach_filter(&[
+        SockFilter::new(LOAD_HALF_WORD, 0, 0, 0),
+        SockFilter::new(JUMP_IF_AT_LEAST, 0, 2, *TASK_SOURCE_PORTS.start()),
+        SockFilter::new(JUMP_IF_GREATER, 1, 0, *TASK_SOURCE_PORTS.end()),
+        SockFilter::new(KEEP_BYTES, 0, 0, 0),
+        SockFilter::new(KEEP_BYTES, 0, 0, u32::MAX),
+    ])
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 
 use std::net::IpAddr;
 
+use skep_proto::transport::TASK_SOURCE_PORTS;
+
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Chain, Ruleset, Table};
 use crate::network::plan::routes::{MARKS, MARKS_MASK, SEALED, TUNNEL};
@@ -196,6 +198,7 @@ fn of_family(rules: &mut Ruleset, here: &Here, family: Family) {
                 here.port
             ),
             format!("iifname \"{BRIDGE_PREFIX}*\" tcp dport {SWARM_PORTS} reject with tcp reset"),
+            "iifname @internal goto isolated".to_owned(),
             format!("iifname \"{TUNNEL}\" {ip} saddr {speakers} udp dport {LINKS_PORT} accept"),
             format!("iifname {tunnels} ct state new drop"),
         ],
@@ -230,6 +233,21 @@ fn of_family(rules: &mut Ruleset, here: &Here, family: Family) {
         "type nat hook postrouting priority 100;",
         sources(here, family),
     );
+    rules.chain(family.table(), "isolated", isolated(family));
+}
+
+/// Returns the chain for packets from an internal network to its host, which only resolves names for it.
+fn isolated(family: Family) -> Chain {
+    let (ip, icmp) = (family.word(), family.icmp());
+    let mut rules = vec![
+        "ct state established,related accept".to_owned(),
+        format!("{ip} daddr @subnets meta l4proto {{ 6, 17 }} th dport 53 accept"),
+    ];
+    if family == Family::V6 {
+        rules.push(format!("icmpv6 type {NEIGHBOURS} accept"));
+    }
+    rules.push(format!("reject with {icmp} admin-prohibited"));
+    Chain::new(rules)
 }
 
 /// Returns the names of both tunnel devices as an nftables set.
@@ -261,7 +279,12 @@ fn sources(here: &Here, family: Family) -> Vec<String> {
             .map(|who| format!("oifname \"{BRIDGE_PREFIX}*\" {who} masquerade")),
     );
     rules.push("oifname \"skep*\" accept".to_owned());
-    rules.push(format!("oifname != \"lo\" {ip} saddr @subnets masquerade"));
+    let (first, last) = TASK_SOURCE_PORTS.into_inner();
+    let leaving = format!("oifname != \"lo\" {ip} saddr @subnets");
+    rules.push(format!(
+        "{leaving} tcp dport {SWARM_PORTS} masquerade to :{first}-{last}"
+    ));
+    rules.push(format!("{leaving} masquerade"));
     rules
 }
 

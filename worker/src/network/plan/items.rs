@@ -42,6 +42,10 @@ pub fn of_network(network: &HostNetwork) -> KernelState {
     let bridge = bridge_of(&network.id);
     let rules = &mut wanted.rules;
     for family in Family::ALL {
+        // Also without a subnet of the family, because containers have link-local addresses.
+        if kind == Kind::Internal {
+            rules.put(family.table(), "internal", bridge.clone());
+        }
         let Some((subnet, _)) = family.subnet_of(network) else {
             continue;
         };

@@ -264,6 +264,10 @@ impl Planner {
             EntryKey::Neighbour(IpAddr::V6(_)) => here.ipv6,
             _ => true,
         });
+        if !here.ipv6 {
+            old.rules.retain(Table::Ip6, "internal", |_| false);
+            new.rules.retain(Table::Ip6, "internal", |_| false);
+        }
         if !self.seals {
             old.paths.retain(|_, way| !is_sealed(way));
             new.paths.retain(|_, way| !is_sealed(way));

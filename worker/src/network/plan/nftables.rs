@@ -54,6 +54,7 @@ const SETS: &[(Table, &str, &str)] = &[
     (Table::Ip, "ingress", "type ipv4_addr; flags interval;"),
     (Table::Ip, "askers", "type ipv4_addr; flags interval;"),
     (Table::Ip, "hosts", "type ipv4_addr;"),
+    (Table::Ip, "internal", "type ifname;"),
     (Table::Ip, "virtual", "type ipv4_addr;"),
     (Table::Ip, "returning", "type ipv4_addr . ipv4_addr;"),
     (
@@ -83,7 +84,7 @@ const SETS: &[(Table, &str, &str)] = &[
 ];
 
 /// Name of an empty chain that records with which [`SETS`] a table was created.
-const LAYOUT: &str = "layout-2";
+const LAYOUT: &str = "layout-3";
 
 /// An nftables chain with its rules.
 #[derive(Debug, Clone, Default)]
