@@ -60,6 +60,7 @@ pub mod error;
 pub mod files;
 pub mod filters;
 pub mod format;
+pub mod grants;
 #[cfg(feature = "transport")]
 pub mod host;
 pub mod image;

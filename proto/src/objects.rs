@@ -14,6 +14,7 @@ static NO_META: Meta = Meta {
     status_version: 0,
     created_at_ns: 0,
     updated_at_ns: 0,
+    owner: None,
 };
 
 static NO_RESOURCES: Resources = Resources {

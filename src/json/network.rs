@@ -495,7 +495,7 @@ impl AttachedNetwork {
         };
         let meta = v1::Meta {
             id: id.to_owned(),
-            ..*network.meta()
+            ..network.meta().clone()
         };
         let ipam = |name: &str, subnets: &[v1::Subnet]| {
             // Like its addresses, the ingress network's subnets are shown for IPv4 only.

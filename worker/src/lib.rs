@@ -35,6 +35,7 @@ mod files;
 pub mod fuzzing;
 mod generic;
 mod gpus;
+mod host_use;
 mod hostname;
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 mod images;

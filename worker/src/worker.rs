@@ -243,6 +243,9 @@ impl Worker {
             networks.clone(),
             config.data_dir.clone(),
         ));
+        if runtime.shares_host() {
+            others.spawn(crate::host_use::run(describe_sender.clone()));
+        }
         others.spawn(describe::encryption(
             networks.encryption.subscribe(),
             describe_sender.clone(),

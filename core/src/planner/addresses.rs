@@ -21,6 +21,7 @@ use super::draft::Draft;
 use super::schedule::Group;
 use super::schedule::filter::Wants;
 use crate::state::network::{Room, attached, attached_to, has_ingress_port, is_encrypted, pair};
+use crate::state::node::listens;
 use crate::state::service::CHOSEN_PORTS;
 use crate::state::{Nanos, World};
 
@@ -368,6 +369,7 @@ fn ports(world: &World, service: &Service) -> Vec<PortConfig> {
                 && world
                     .publishers(key)
                     .all(|other| other.id() == service.id())
+                && !world.nodes().any(|node| listens(node, port.protocol(), *n))
         };
         let untried = untried.entry(port.protocol).or_insert(CHOSEN_PORTS);
         port.published_port = untried.find(is_free).unwrap_or_default();

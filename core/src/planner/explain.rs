@@ -19,8 +19,8 @@ use super::orchestrate::takes_part;
 use super::schedule::name_of;
 use super::slot::records;
 use super::{
-    depart, explain_crashes, explain_moves, follow_image, hold, jobs, order, restart, sleep, slot,
-    survey, update, volume_backups, volumes,
+    depart, explain_crashes, explain_grants, explain_moves, follow_image, hold, jobs, order,
+    restart, sleep, slot, survey, update, volume_backups, volumes,
 };
 use crate::state::node::{LEADER_IN_DOUBT, newer_term};
 use crate::state::service::sleep::is_asleep;
@@ -128,6 +128,7 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation 
     notes.extend(backups.into_iter().map(note));
     notes.extend(sleep::failure_note(service, now).map(note));
     notes.extend(idle_note(service));
+    notes.extend(explain_grants::reached(world, service).map(note));
     if service.is_job() {
         notes.extend(jobs::notes(world, service, now).into_iter().map(note));
     }

@@ -32,6 +32,7 @@ mod explain;
 mod explain_backups;
 mod explain_counts;
 mod explain_crashes;
+mod explain_grants;
 mod explain_hosts;
 mod explain_moves;
 mod fleet;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use skep_proto::names::{STACK_LABEL, Words};
+use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Availability, Explanation, Node, NodeState, Problem, RestartHistory, Service, Task, TaskState,
@@ -15,6 +15,7 @@ use super::backoff::PATIENT;
 use super::explain::{Note, cause, count, folded, node_note, span, summed, update_notes};
 use super::explain_backups;
 use super::explain_crashes;
+use super::explain_grants;
 use super::explain_hosts;
 use super::schedule::name_of;
 use super::{sleep, volume_backups, volumes};
@@ -71,15 +72,9 @@ pub(super) fn counted(number: u64, what: &str) -> String {
 
 /// Returns the problems of a stack's services; `None` when there is no such stack.
 pub(super) fn of_stack(world: &World, name: &str, now: Nanos) -> Option<Explanation> {
-    let is_its = |service: &&Arc<Service>| {
-        let labels = service.spec.as_ref().map(|spec| &spec.labels);
-        labels
-            .and_then(|labels| labels.get(STACK_LABEL))
-            .map(String::as_str)
-            == Some(name)
-    };
-    let services: Vec<_> = world.services().filter(is_its).collect();
-    if services.is_empty() {
+    let services: Vec<_> = world.services_owned_by(name).collect();
+    let notes = explain_grants::notes(world, name);
+    if services.is_empty() && notes.is_empty() {
         return None;
     }
     let wrong = services.iter().filter_map(|s| of_service(world, s, now));
@@ -90,6 +85,7 @@ pub(super) fn of_stack(world: &World, name: &str, now: Nanos) -> Option<Explanat
     Some(Explanation {
         headline: format!("{name}: {well} of {all} services are as they should be"),
         problems: bounded(problems),
+        notes,
         ..Explanation::default()
     })
 }

@@ -9,6 +9,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ContextRole, Kind, UpdateCluster};
 
 use super::kube;
+use super::outcome::is_quota;
 use crate::resolve;
 use crate::state::{World, cluster};
 
@@ -94,6 +95,11 @@ impl Deed {
                 (Administrator, "swarm backup --now", String::new())
             }
             Verb::RunBackup(verb) => (Operator, "volume backup --now", verb.volume.clone()),
+            Verb::CreateFile(verb) if verb.spec.as_ref().is_some_and(is_quota) => (
+                Administrator,
+                "stack grant",
+                verb.spec.as_ref().map(kube::name_of).unwrap_or_default(),
+            ),
             Verb::CreateFile(verb) => (
                 Deployer,
                 of_file(verb.kind(), ["secret create", "config create"]),
@@ -143,6 +149,12 @@ impl Deed {
             }
             Verb::RotateRootCa(_) => (Administrator, "swarm ca --rotate", String::new()),
             Verb::RaiseLevel(_) => (Operator, "swarm upgrade --finish", String::new()),
+            Verb::SetOwner(verb) => (Operator, "stack adopt", verb.reference.clone()),
+            Verb::SetGrant(verb) => (
+                Administrator,
+                "stack grant",
+                named(verb.grant.as_ref().map(|grant| &grant.stack)),
+            ),
             Verb::RevokeContext(verb) => (Administrator, "context revoke", verb.name.clone()),
             Verb::RecordContext(verb) => (
                 Unspecified,

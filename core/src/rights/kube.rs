@@ -30,13 +30,14 @@ impl<'a> KubeObject<'a> {
         self.kind == "Secret"
     }
 
-    /// Returns the stack that the object belongs to: its namespace, or the one that it is.
-    pub fn stack(self) -> Option<&'a str> {
-        let space = match self.kind {
-            "Namespace" => self.name,
-            _ => self.space,
-        };
-        Some(space).filter(|space| !["", KUBE_DEFAULT_SPACE].contains(space))
+    pub fn is_quota(self) -> bool {
+        self.kind == "ResourceQuota"
+    }
+
+    /// Whether `newer` is the same object. Configs of earlier versions gain a name.
+    pub fn is_same_as(self, newer: Self) -> bool {
+        (self.kind, self.space) == (newer.kind, newer.space)
+            && ["", newer.name].contains(&self.name)
     }
 
     /// Returns the name that a service of this name and namespace has.
@@ -122,7 +123,7 @@ mod tests {
             (file("Service", "shop", "web"), [true, true, false]),
             (file("Service", "bank", "web"), [false; 3]),
             (file("Service", "default", "tmp-1"), [false, false, true]),
-            (file("Namespace", "", "shop"), [true, false, false]),
+            (file("Namespace", "", "shop"), [true, true, false]),
             (file("ClusterRole", "", "shop"), [false; 3]),
             // As earlier versions stored them.
             (file("Service", "shop", ""), [true, true, false]),
@@ -189,6 +190,7 @@ mod tests {
                 container.configs.push(FileReference {
                     id: id.to_owned(),
                     name: name.to_owned(),
+                    target: "/file".to_owned(),
                     ..FileReference::default()
                 });
             });

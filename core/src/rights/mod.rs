@@ -4,30 +4,62 @@
 //! The certificate of a context has its name and role; the World has its scope, and whether it is
 //! revoked. A manager with an outdated World therefore never allows more than the certificate's role.
 //!
+//! A deployer's write is judged by its result (`outcome`): every object that it changes has to be in the
+//! scope, and every field of a changed spec has to be allowed by `fields.txt`.
+//!
 //! Invariant: pure. The control service asks these functions about every call, so that all APIs obey
 //! the same rule.
 
 mod deed;
-mod host;
+#[cfg(test)]
+mod grant_tests;
 mod kube;
+mod outcome;
+#[cfg(test)]
+mod property_tests;
 mod reading;
+mod rules;
 mod scope;
+mod table;
+#[cfg(test)]
+mod table_tests;
 #[cfg(test)]
 mod tests;
 mod variables;
 
 use kube::KubeObject;
-use skep_proto::names::Words;
-use skep_proto::objects::Filed;
+use skep_proto::names::{KUBE_OBJECT_LABEL, Words};
+use skep_proto::objects::{Filed, Identified};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Cluster, ContextRole, Object, Service, object};
+use skep_proto::v1::{
+    Asker, Change, Cluster, ContextRole, Object, Service, Task, WriteRequest, object,
+};
 use skep_proto::{Error, Result};
 
 pub use deed::{Deed, way_in};
 pub use reading::Reading;
 
-use crate::state::World;
+use crate::state::{Seed, World};
+use crate::verbs;
+
+/// Refuses the changes of a write if the context that asked for it may not make them. The leader calls
+/// it on the very state that the changes apply to.
+pub(crate) fn check_outcome(world: &World, asker: &Asker, changes: &[Change]) -> Result<()> {
+    let Some(cluster) = world.cluster() else {
+        return Ok(());
+    };
+    let holder = Holder {
+        name: &asker.name,
+        role: asker.role(),
+        not_after_ns: asker.not_after_ns,
+    };
+    let rights = Rights::of(cluster, holder)?;
+    if rights.role >= ContextRole::Operator {
+        return Ok(());
+    }
+    outcome::check(&rights, &table::FIELDS, world, changes)
+}
 
 /// Rights of one caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,17 +149,62 @@ impl Rights {
         if self.is_full() {
             return Ok(());
         }
+        self.role_allows(world, verb)?;
+        if self.role >= ContextRole::Operator {
+            return Ok(());
+        }
+        scope::check_target(self, world, verb)?;
+        // The leader judges the outcome again, unless it runs an older version.
+        let request = WriteRequest {
+            verb: Some(verb.clone()),
+            ..WriteRequest::default()
+        };
+        let now = world.cluster().map_or(0, |c| c.meta().updated_at_ns);
+        match verbs::execute(world, &request, now, Seed(!world.version())) {
+            Ok(execution) => outcome::check(self, &table::FIELDS, world, &execution.changes),
+            // The write itself reports what else is wrong with it.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Refuses a write that the role does not allow, and names the least role that would.
+    pub fn role_allows(&self, world: &World, verb: &Verb) -> Result<()> {
         let deed = Deed::of(world, verb);
-        if deed.least == ContextRole::Unspecified {
+        if deed.least == ContextRole::Unspecified && !self.is_full() {
             return Err(Error::permission(
                 "only the managers themselves may say this",
             ));
         }
-        self.require(deed.least, deed.action)?;
-        match self.role {
-            ContextRole::Deployer => scope::check(self, world, verb),
-            _ => Ok(()),
+        let is_short = self.role < deed.least && deed.least == ContextRole::Deployer;
+        if is_short && outcome::needs_operator(world, verb) {
+            return self.require(ContextRole::Operator, deed.action);
         }
+        self.require(deed.least, deed.action)
+    }
+
+    /// Whether the command lines of a task's processes may be shown. They may contain its secrets.
+    pub fn may_see_arguments(&self, world: &World, task: &Task) -> bool {
+        let Some(service) = world.service(&task.service_id) else {
+            return self.role >= ContextRole::Operator;
+        };
+        let template = service.template(task.template_version);
+        let has_none = template.and_then(|t| t.task.as_ref()).is_some_and(|spec| {
+            let mut containers = spec.containers();
+            containers.all(|container| container.secrets.is_empty())
+        });
+        let mut specs = service.spec.iter().chain(&service.previous_spec);
+        // The sources of an older template's variables are not known.
+        let is_outdated = task.template_version != service.template_version;
+        let has_variables = specs.any(|spec| {
+            spec.labels.contains_key(KUBE_OBJECT_LABEL)
+                && (is_outdated || !variables::referenced_secrets(spec).is_empty())
+        });
+        self.may_read_secrets(service) || (has_none && !has_variables)
+    }
+
+    fn may_read_secrets(&self, service: &Service) -> bool {
+        self.role >= ContextRole::Operator
+            || (self.role == ContextRole::Deployer && self.holds_service(service).is_ok())
     }
 
     /// Refuses a connection to a container that the role does not allow.
@@ -148,7 +225,7 @@ impl Rights {
             return Ok(());
         }
         self.require(ContextRole::Deployer, "reading secrets")?;
-        self.holds_file(file)
+        self.holds_config(config)
     }
 
     /// Removes what the role may not see: join tokens, who else has a context, the command of
@@ -163,15 +240,7 @@ impl Rights {
 
     /// Replaces variables that come from Secrets of Kubernetes, for the roles that may not read these.
     pub fn hide_in_service(&self, service: &mut Service) {
-        let may_read = match self.role {
-            ContextRole::Operator | ContextRole::Administrator => true,
-            ContextRole::Deployer => {
-                let labels = service.spec.as_ref().map(|spec| &spec.labels);
-                self.holds("service", service.name(), labels).is_ok()
-            }
-            ContextRole::Viewer | ContextRole::Unspecified => false,
-        };
-        if !may_read {
+        if !self.may_read_secrets(service) {
             variables::hide(service);
         }
     }

@@ -1,39 +1,26 @@
-//! Scope of a deployer: objects of certain stacks, and objects with certain names.
+//! Scope of a deployer: objects that certain stacks own, and objects with certain names.
 
-use std::collections::BTreeMap;
-
-use skep_proto::names::{STACK_LABEL, Words};
+use skep_proto::grants::{Owned, config_stack, labelled_stack};
+use skep_proto::names::Words;
 use skep_proto::objects::Filed;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{FileSpec, Kind, Mount, MountType, ServiceSpec};
-use skep_proto::{Code, Error, Result};
+use skep_proto::v1::{Config, FileSpec, Kind, Service};
+use skep_proto::{Error, Result};
 
+use super::Rights;
 use super::kube::{self, KubeObject};
-use super::{Rights, host};
 use crate::resolve;
 use crate::state::World;
+use crate::state::owner::is_named_after;
 
-type Labels = BTreeMap<String, String>;
-
-/// Refuses a write to an object outside the scope, and one that would take an object out of it.
-pub(super) fn check(rights: &Rights, world: &World, verb: &Verb) -> Result<()> {
-    let service = |reference: &str| {
-        let found = resolve::service(world, reference)?;
-        let spec = found.spec.as_ref();
-        rights.holds("service", found.name(), spec.map(|spec| &spec.labels))
-    };
+/// Refuses a request whose target is outside the scope, even if it would change nothing.
+pub(super) fn check_target(rights: &Rights, world: &World, verb: &Verb) -> Result<()> {
+    let service = |reference: &str| rights.holds_service(resolve::service(world, reference)?);
     match verb {
-        Verb::CreateService(verb) => match &verb.spec {
-            Some(spec) => rights.may_run(world, spec),
-            None => Ok(()),
-        },
-        Verb::UpdateService(verb) => {
-            service(&verb.service)?;
-            match &verb.spec {
-                Some(spec) if !verb.rollback => rights.may_run(world, spec),
-                _ => Ok(()),
-            }
-        }
+        Verb::CreateService(verb) => verb.spec.as_ref().map_or(Ok(()), |spec| {
+            rights.may_claim(world, "service", &spec.name, labelled_stack(&spec.labels))
+        }),
+        Verb::UpdateService(verb) => service(&verb.service),
         Verb::ScaleService(verb) => service(&verb.service),
         Verb::RemoveService(verb) => service(&verb.service),
         Verb::SteerUpdate(verb) => service(&verb.service),
@@ -43,42 +30,22 @@ pub(super) fn check(rights: &Rights, world: &World, verb: &Verb) -> Result<()> {
         Verb::SetStopped(verb) => service(&verb.service),
         Verb::RebalanceService(verb) => service(&verb.service),
         Verb::CreateFile(verb) => match &verb.spec {
-            Some(spec) => rights.holds_spec(verb.kind(), spec),
+            Some(spec) => rights.may_claim_file(world, verb.kind(), spec),
             None => Ok(()),
         },
-        Verb::UpdateFile(verb) => {
-            let now = rights.holds_reference(world, verb.kind(), &verb.reference)?;
-            match &verb.spec {
-                // A file keeps its name.
-                Some(spec) => rights.holds_spec(
-                    verb.kind(),
-                    &FileSpec {
-                        name: now.name.clone(),
-                        labels: spec.labels.clone(),
-                        ..FileSpec::default()
-                    },
-                ),
-                None => Ok(()),
-            }
-        }
-        Verb::RemoveFile(verb) => rights
-            .holds_reference(world, verb.kind(), &verb.reference)
-            .map(|_| ()),
+        Verb::UpdateFile(verb) => rights.holds_file(world, verb.kind(), &verb.reference),
+        Verb::RemoveFile(verb) => rights.holds_file(world, verb.kind(), &verb.reference),
         Verb::CreateNetwork(verb) => match &verb.spec {
-            Some(spec) if spec.ingress => Err(Error::permission(
-                "the network of all published ports is not in the scope of a deployer",
-            )
-            .on(format!("network {}", spec.name))),
-            // Clients create the network of their services if it is missing. This one is not: the write
-            // says so, and changes nothing.
-            Some(spec) if world.network_named(&spec.name).is_some() => Ok(()),
-            Some(spec) => rights.holds("network", &spec.name, Some(&spec.labels)),
-            None => Ok(()),
+            // Clients create the network of their services if it is missing. If it exists, the
+            // write says so and changes nothing.
+            Some(spec) if world.network_named(&spec.name).is_none() => {
+                rights.may_claim(world, "network", &spec.name, labelled_stack(&spec.labels))
+            }
+            _ => Ok(()),
         },
         Verb::RemoveNetwork(verb) => {
             let found = resolve::network(world, &verb.network)?;
-            let spec = found.spec.as_ref();
-            rights.holds("network", found.name(), spec.map(|spec| &spec.labels))
+            rights.holds("network", found.name(), found.owner_stack())
         }
         Verb::ChangeVolume(verb) => rights.holds_volume(world, &verb.name),
         // The role of a deployer does not allow any other.
@@ -87,52 +54,147 @@ pub(super) fn check(rights: &Rights, world: &World, verb: &Verb) -> Result<()> {
 }
 
 impl Rights {
-    /// Refuses an object that is not in the scope.
-    pub(super) fn holds(&self, kind: &str, name: &str, labels: Option<&Labels>) -> Result<()> {
-        let stack = labels.and_then(|labels| labels.get(STACK_LABEL));
-        if stack.is_some_and(|stack| self.stacks.contains(stack)) || self.holds_name(name) {
-            return Ok(());
-        }
-        Err(self.outside(&format!("{kind} {name}")))
-    }
-
-    /// Refuses a config that is not in the scope. One that holds an object of Kubernetes' API belongs
-    /// to the stack that is the object's namespace.
-    pub(super) fn holds_file(&self, config: &FileSpec) -> Result<()> {
-        let Some(object) = KubeObject::of(&config.labels) else {
-            return self.holds(Kind::Config.word(), &config.name, Some(&config.labels));
-        };
-        let is_held = |stack: &str| self.stacks.iter().any(|own| own == stack);
-        let of_others = config.labels.get(STACK_LABEL);
-        if of_others.is_none_or(|stack| is_held(stack))
-            && (object.stack().is_some_and(is_held) || self.holds_name(&object.full_name()))
-        {
-            return Ok(());
-        }
-        Err(self.outside(&kube::name_of(config)))
-    }
-
-    fn holds_spec(&self, kind: Kind, spec: &FileSpec) -> Result<()> {
-        match kind {
-            Kind::Config => self.holds_file(spec),
-            _ => self.holds(kind.word(), &spec.name, Some(&spec.labels)),
-        }
-    }
-
-    fn outside(&self, object: &str) -> Error {
-        let scope = self.scope();
-        Error::permission(format!(
-            "{object} is not in the scope of this context: {scope}"
-        ))
-        .on(object)
-        .hint(
-            "an administrator can create a context with more: skep context create NAME --role \
-             deployer --stack STACK --prefix PREFIX",
-        )
+    /// Whether a stack is in the scope as a whole: it is named, or a prefix covers all its names.
+    pub(super) fn covers(&self, stack: &str) -> bool {
+        !stack.is_empty()
+            && (self.stacks.iter().any(|own| own == stack) || self.holds_name(&format!("{stack}_")))
     }
 
     fn holds_name(&self, name: &str) -> bool {
         self.prefixes.iter().any(|prefix| name.starts_with(prefix))
+    }
+
+    /// Whether an existing object of this name and owner is in the scope.
+    pub(super) fn includes(&self, name: &str, owner: &str) -> bool {
+        self.covers(owner)
+            || (self.holds_name(name) && (owner.is_empty() || is_named_after(name, owner)))
+    }
+
+    /// Refuses an existing object that is not in the scope.
+    pub(super) fn holds(&self, kind: &str, name: &str, owner: &str) -> Result<()> {
+        if self.includes(name, owner) {
+            return Ok(());
+        }
+        Err(self.outside(&format!("{kind} {name}"), owner))
+    }
+
+    pub(super) fn holds_service(&self, service: &Service) -> Result<()> {
+        self.holds("service", service.name(), service.owner_stack())
+    }
+
+    pub(super) fn holds_config(&self, config: &Config) -> Result<()> {
+        self.holds_stored(config.file(), config.owner_stack())
+    }
+
+    /// Refuses a config outside the scope. One that holds an object of Kubernetes' API goes by the
+    /// name of that object.
+    fn holds_stored(&self, config: &FileSpec, owner: &str) -> Result<()> {
+        match KubeObject::of(&config.labels) {
+            None => self.holds(Kind::Config.word(), &config.name, owner),
+            Some(object) if self.includes(&object.full_name(), owner) => Ok(()),
+            Some(_) => Err(self.outside(&kube::name_of(config), owner)),
+        }
+    }
+
+    /// Refuses an existing secret or config that is not in the scope.
+    pub(super) fn holds_file(&self, world: &World, kind: Kind, reference: &str) -> Result<()> {
+        if kind == Kind::Secret {
+            let found = resolve::secret(world, reference)?;
+            return self.holds("secret", found.name(), found.owner_stack());
+        }
+        self.holds_config(resolve::config(world, reference)?)
+    }
+
+    /// Refuses a new object that would be outside the scope, or have a name of another stack.
+    pub(super) fn may_claim(
+        &self,
+        world: &World,
+        kind: &str,
+        name: &str,
+        stack: &str,
+    ) -> Result<()> {
+        self.holds(kind, name, stack)?;
+        match self.foreign_namesake(world, name, stack) {
+            Some(other) => Err(Error::permission(format!(
+                "{kind} {name} is named after the stack {other}, which is not in the scope of this \
+                 context: {}",
+                self.scope()
+            ))
+            .on(format!("{kind} {name}"))
+            .hint("choose another name")),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn may_claim_file(&self, world: &World, kind: Kind, spec: &FileSpec) -> Result<()> {
+        let labelled = labelled_stack(&spec.labels);
+        if kind == Kind::Secret || KubeObject::of(&spec.labels).is_none() {
+            return self.may_claim(world, kind.word(), &spec.name, labelled);
+        }
+        let owner = config_stack(&spec.labels);
+        if ![owner, ""].contains(&labelled) {
+            return Err(self.outside(&kube::name_of(spec), labelled));
+        }
+        self.holds_stored(spec, owner)
+    }
+
+    /// Returns a stack outside the scope that `name` is named after, unless `own` fits it better:
+    /// `shop_eu_data` is a name of `shop_eu`, and not of `shop`.
+    fn foreign_namesake<'a>(&self, world: &'a World, name: &str, own: &str) -> Option<&'a str> {
+        let stacks = world.stacks().filter(|stack| is_named_after(name, stack));
+        let longest = stacks.max_by_key(|stack| (stack.len(), self.covers(stack)))?;
+        let is_own = is_named_after(name, own) && own.len() >= longest.len();
+        (!is_own && !self.includes(name, longest)).then_some(longest)
+    }
+
+    /// Refuses a volume outside the scope. One without an owner goes by its name. With placeholders,
+    /// `source` stands for every volume that begins like it.
+    pub(super) fn holds_volume(&self, world: &World, source: &str) -> Result<()> {
+        let start = source.split_once("{{").map(|(start, _)| start);
+        let recorded = world.volume(source).map(|volume| volume.owner_stack());
+        if let Some(owner) = recorded.filter(|owner| !owner.is_empty()) {
+            return self.holds("volume", source, owner);
+        }
+        let name = start.unwrap_or(source);
+        let own = self
+            .stacks
+            .iter()
+            .filter(|stack| is_named_after(name, stack));
+        let own = own
+            .max_by_key(|stack| stack.len())
+            .map_or("", String::as_str);
+        let foreign = self.foreign_namesake(world, name, own).or_else(|| {
+            let start = start?;
+            let volumes = world.volumes().filter(|v| v.name.starts_with(start));
+            let owners = volumes.map(|volume| volume.owner_stack());
+            let longer = world
+                .stacks()
+                .filter(|s| format!("{s}_").starts_with(start));
+            let mut possible = owners.chain(longer);
+            possible.find(|stack| !stack.is_empty() && !self.includes(start, stack))
+        });
+        if foreign.is_none() && self.includes(name, own) {
+            return Ok(());
+        }
+        let error = self.outside(&format!("volume {source}"), foreign.unwrap_or_default());
+        Err(error
+            .hint("name it after the stack, as `skep stack deploy` does, or use another context"))
+    }
+
+    fn outside(&self, object: &str, owner: &str) -> Error {
+        let scope = self.scope();
+        let more = match owner {
+            "" => "--prefix PREFIX".to_owned(),
+            stack => format!("--stack {stack}"),
+        };
+        Error::permission(format!(
+            "{object} is not in the scope of this context: {scope}"
+        ))
+        .on(object)
+        .hint(format!(
+            "an administrator can create a context that includes it: skep context create NAME \
+                 --role deployer {more}"
+        ))
     }
 
     /// Describes the scope: `stack shop, names that begin with tmp_`.
@@ -141,112 +203,5 @@ impl Rights {
         let prefixes = self.prefixes.iter();
         let prefixes = prefixes.map(|prefix| format!("names that begin with {prefix}"));
         stacks.chain(prefixes).collect::<Vec<_>>().join(", ")
-    }
-
-    /// Refuses a secret or config that is not in the scope. Returns its spec.
-    fn holds_reference<'a>(
-        &self,
-        world: &'a World,
-        kind: Kind,
-        reference: &str,
-    ) -> Result<&'a FileSpec> {
-        let spec = match kind {
-            Kind::Secret => resolve::secret(world, reference)?.file(),
-            _ => resolve::config(world, reference)?.file(),
-        };
-        self.holds_spec(kind, spec)?;
-        Ok(spec)
-    }
-
-    /// Refuses a service outside the scope, and one whose tasks could reach beyond it: through the
-    /// host, or with the secrets and volumes of others.
-    fn may_run(&self, world: &World, spec: &ServiceSpec) -> Result<()> {
-        self.holds("service", &spec.name, Some(&spec.labels))?;
-        let about = |error: Error| match error.object.is_empty() {
-            true => error.on(format!("service {}", spec.name)),
-            false => error,
-        };
-        if let Some(access) = host::access(spec) {
-            return Err(about(
-                Error::permission(format!(
-                    "a deployer's services have no access to hosts, and this one {access}"
-                ))
-                .hint("the role operator allows it"),
-            ));
-        }
-        for secret in spec.containers().flat_map(|container| &container.secrets) {
-            self.may_use(world, &secret.id)?;
-            self.may_use(world, &secret.name)?;
-        }
-        for config in spec.containers().flat_map(|container| &container.configs) {
-            self.may_show(world, &config.id)?;
-            self.may_show(world, &config.name)?;
-        }
-        let scaling = spec.scaling.as_ref();
-        if let Some(measure) = scaling.and_then(|scaling| scaling.prometheus.as_ref()) {
-            self.may_use(world, &measure.secret)?;
-        }
-        for mount in spec.containers().flat_map(|container| &container.mounts) {
-            self.may_mount(world, mount).map_err(about)?;
-        }
-        Ok(())
-    }
-
-    /// Refuses to give a service a secret outside the scope, since its tasks could show the content.
-    fn may_use(&self, world: &World, secret: &str) -> Result<()> {
-        match self.holds_reference(world, Kind::Secret, secret) {
-            // No secret is meant, or the write itself reports that it does not exist.
-            Err(error) if error.code() != Code::Permission => Ok(()),
-            held => held.map(|_| ()),
-        }
-    }
-
-    /// Refuses to give a service a Secret of Kubernetes outside the scope. It is stored as a config.
-    fn may_show(&self, world: &World, config: &str) -> Result<()> {
-        // The write itself reports a config that does not exist.
-        let Ok(found) = resolve::config(world, config) else {
-            return Ok(());
-        };
-        let file = found.file();
-        match KubeObject::of(&file.labels).is_some_and(KubeObject::is_secret) {
-            true => self.holds_file(file),
-            false => Ok(()),
-        }
-    }
-
-    fn may_mount(&self, world: &World, mount: &Mount) -> Result<()> {
-        if mount.r#type() != MountType::Volume || mount.source.is_empty() {
-            return Ok(());
-        }
-        self.holds_volume(world, &mount.source)
-    }
-
-    /// Refuses a volume outside the scope. Its name alone does not tell, because `shop_eu_data` may
-    /// belong to the stack `shop` or to `shop_eu`.
-    fn holds_volume(&self, world: &World, source: &str) -> Result<()> {
-        let is_named_after = |stack: &String| {
-            let rest = source.strip_prefix(stack.as_str());
-            rest.is_some_and(|rest| rest.starts_with('_'))
-        };
-        // With placeholders, the source can name any volume that begins like it.
-        let owners: Vec<&String> = match source.split_once("{{") {
-            Some((start, _)) => {
-                let possible = world.volumes().filter(|v| v.name.starts_with(start));
-                possible.map(|volume| &volume.stack).collect()
-            }
-            None => world.volume(source).map(|v| &v.stack).into_iter().collect(),
-        };
-        // A stack that only mounts the volume of another one does not take it from that one.
-        let is_foreign = |owner: &&String| is_named_after(owner) && !self.stacks.contains(owner);
-        if (self.stacks.iter().any(is_named_after) && !owners.iter().any(is_foreign))
-            || self.holds_name(source)
-        {
-            return Ok(());
-        }
-        let scope = self.scope();
-        Err(Error::permission(format!(
-            "volume {source} is not in the scope of this context: {scope}"
-        ))
-        .hint("name it after the stack, as `skep stack deploy` does, or use another context"))
     }
 }

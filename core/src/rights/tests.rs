@@ -43,6 +43,8 @@ const VERBS: &[(&str, [bool; 4])] = &[
     ("update_cluster",     [NO, NO,  YES, YES]),
     ("hold_slot",          [NO, NO,  YES, YES]),
     ("raise_level",        [NO, NO,  YES, YES]),
+    ("set_owner",          [NO, NO,  YES, YES]),
+    ("set_grant",          [NO, NO,  NO,  YES]),
     // Empty, they ask for nothing that this version knows, and for a backup of the swarm.
     ("change_volume",      [NO, NO,  NO,  YES]),
     ("run_backup",         [NO, NO,  NO,  YES]),
@@ -106,7 +108,7 @@ pub(super) fn rights(role: ContextRole, stacks: &[&str], prefixes: &[&str]) -> R
 }
 
 /// Returns an empty message for each field of a oneof, by the field's name.
-fn each_of<M: Message + Default>(message: &str, oneof: &str) -> Vec<(String, M)> {
+pub(super) fn each_of<M: Message + Default>(message: &str, oneof: &str) -> Vec<(String, M)> {
     let pool = DescriptorPool::decode(skep_proto::DESCRIPTORS).unwrap();
     let whole = pool.get_message_by_name(message).unwrap();
     let oneof = whole.oneofs().find(|found| found.name() == oneof).unwrap();
@@ -190,13 +192,13 @@ fn tokens_keys_and_certificates_are_an_administrators() {
     }
 }
 
-fn of_stack(mut spec: ServiceSpec, name: &str, stack: &str) -> ServiceSpec {
+pub(super) fn of_stack(mut spec: ServiceSpec, name: &str, stack: &str) -> ServiceSpec {
     spec.name = name.to_owned();
     spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
     spec
 }
 
-fn secret(name: &str, stack: &str) -> Verb {
+pub(super) fn secret(name: &str, stack: &str) -> Verb {
     Verb::CreateFile(CreateFile {
         kind: Kind::Secret.into(),
         spec: Some(FileSpec {
@@ -238,7 +240,7 @@ fn a_deployer_writes_the_objects_of_its_scope_only() {
     let update = |spec: ServiceSpec| {
         Verb::UpdateService(UpdateService {
             service: "shop_web".to_owned(),
-            version: 1,
+            version: swarm.service("shop_web").meta().version,
             spec: Some(spec),
             ..UpdateService::default()
         })
@@ -286,6 +288,7 @@ fn a_deployers_service_reaches_neither_hosts_nor_the_secrets_of_others() {
         move |container: &mut ContainerSpec| {
             container.secrets.push(FileReference {
                 name: name.clone(),
+                target: "key".to_owned(),
                 ..FileReference::default()
             });
         }
@@ -320,7 +323,12 @@ fn a_deployers_service_reaches_neither_hosts_nor_the_secrets_of_others() {
         &mounts(MountType::Volume, "bank_data", &[]),
         &mounts(MountType::Volume, "shop_data", &bind),
         &|container| container.privileged = true,
-        &|container| container.devices.push(Device::default()),
+        &|container| {
+            container.devices.push(Device {
+                source: "/dev/kvm".to_owned(),
+                ..Device::default()
+            })
+        },
         &|container| container.cap_add.push("SYS_ADMIN".to_owned()),
         &|container| {
             container.privileges = Some(Privileges {

@@ -69,6 +69,32 @@ pub(super) fn secrets(spec: &ServiceSpec) -> Vec<String> {
     names.map(|name| format!("Secret {space}/{name}")).collect()
 }
 
+/// Returns the names of all Secrets that the kept workload of a service refers to, in any way.
+pub(super) fn referenced_secrets(spec: &ServiceSpec) -> BTreeSet<String> {
+    fn collect(value: &Value, names: &mut BTreeSet<String>) {
+        match value {
+            Value::Array(items) => items.iter().for_each(|item| collect(item, names)),
+            Value::Object(fields) => {
+                let places = [
+                    "/secretRef/name",
+                    "/secretKeyRef/name",
+                    "/secret/name",
+                    "/secret/secretName",
+                ];
+                let found = places.into_iter().map(|place| text(value, place));
+                names.extend(found.filter(|name| !name.is_empty()).map(str::to_owned));
+                fields.values().for_each(|field| collect(field, names));
+            }
+            _ => {}
+        }
+    }
+    let mut names = BTreeSet::new();
+    if let Some(kept) = spec.labels.get(KUBE_OBJECT_LABEL) {
+        collect(&serde_json::from_str(kept).unwrap_or_default(), &mut names);
+    }
+    names
+}
+
 fn hide_in_spec(spec: &mut ServiceSpec) {
     let Some(pod) = pod_of(spec) else { return };
     let Some(task) = &mut spec.task else { return };

@@ -216,7 +216,10 @@ impl World {
         let before = T::held(self, new.id()).map(|before| &**before);
         let is_renewed = before.is_some_and(|b| new.meta().version > b.meta().version);
         let same_spec = !is_renewed && before.is_some_and(|before| before.same_spec(&new));
-        let meta = self.stamp(before, new.id(), same_spec, at_ns);
+        let mut meta = self.stamp(before, new.id(), same_spec, at_ns);
+        if new.meta().owner.is_some() {
+            meta.owner.clone_from(&new.meta().owner);
+        }
         *new.meta_mut() = Some(meta);
         self.replace(new)
     }
@@ -241,6 +244,7 @@ impl World {
             status_version: self.version,
             created_at_ns: old.map_or(at_ns, |m| m.created_at_ns),
             updated_at_ns: at_ns,
+            owner: old.and_then(|old| old.owner.clone()),
         }
     }
 

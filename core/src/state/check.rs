@@ -51,7 +51,7 @@ pub(crate) fn text(field: &str, value: &str) -> Result<()> {
 }
 
 /// Checks a string that must not be empty or contain whitespace or control characters.
-pub(super) fn word(field: &str, value: &str) -> Result<()> {
+pub(crate) fn word(field: &str, value: &str) -> Result<()> {
     text(field, value)?;
     if value.is_empty() {
         return Err(Error::invalid(field, "is empty"));
@@ -126,7 +126,7 @@ pub(super) fn labels(field: &str, labels: &BTreeMap<String, String>) -> Result<(
 }
 
 /// Checks a DNS label, which Swarm requires as a service's name.
-pub(super) fn dns_name(field: &str, value: &str) -> Result<()> {
+pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
     let hint = "use letters, digits and, in between, - and _; at most 63 characters";
     if value.is_empty() {
         return Err(Error::invalid(field, "a name must be provided").hint(hint));

@@ -87,6 +87,24 @@ pub fn accepted(world: &World, number: u32, said: &NodeDescription) -> Result<No
     if !world.knows_volumes() {
         accepted.volumes = None;
     }
+    if !world.knows_owners() {
+        accepted.host_use = None;
+    }
+    if let Some(used) = &mut accepted.host_use {
+        most(
+            &at("host_use.routes"),
+            "routes",
+            used.routes.len(),
+            ENTRIES_MAX,
+        )?;
+        for route in &used.routes {
+            name(&at("host_use.routes"), route, NAME_LEN_MAX)?;
+        }
+        for ports in [&mut used.tcp_ports, &mut used.udp_ports] {
+            most(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
+            ports.sort_unstable();
+        }
+    }
     if let Some(volumes) = &mut accepted.volumes {
         check_volumes(&at("volumes"), volumes)?;
         volumes.volumes.sort_by(|a, b| a.name.cmp(&b.name));

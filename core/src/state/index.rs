@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use skep_proto::grants::{Owned, grant_name};
 use skep_proto::objects::{Filed, Identified};
 use skep_proto::v1::{
     Cluster, Config, Network, NetworkAddress, Node, Secret, Service, SwarmVolume, Task,
@@ -24,6 +25,8 @@ use super::volume::{has_work, reported_changes};
 #[derive(Debug, Clone, Default)]
 pub(super) struct Index {
     pub service_by_name: OrdMap<String, Id>,
+    /// Services by the name of the grant that covers them.
+    pub services_by_owner: OrdMap<String, OrdSet<Id>>,
     /// Ids of secrets by name; only the newest revision has the name.
     pub secret_by_name: OrdMap<String, String>,
     pub config_by_name: OrdMap<String, String>,
@@ -164,6 +167,16 @@ impl Index {
         let old: BTreeSet<String> = kept(before).unwrap_or_default();
         let new: BTreeSet<String> = kept(after).unwrap_or_default();
         let id: Id = after.or(before).map_or("", |s| s.id()).into();
+        let owner = |service: &Arc<Service>| grant_name(service.owner_stack()).to_owned();
+        let owners = (before.map(owner), after.map(owner));
+        if owners.0 != owners.1 {
+            if let Some(owner) = &owners.0 {
+                remove(&mut self.services_by_owner, owner, &id);
+            }
+            if let Some(owner) = owners.1 {
+                insert(&mut self.services_by_owner, owner, &id);
+            }
+        }
         for file in old.difference(&new) {
             remove(&mut self.services_by_file, file, &id);
         }

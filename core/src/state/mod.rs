@@ -22,6 +22,7 @@ mod index;
 pub mod invariants;
 pub mod network;
 pub mod node;
+pub(crate) mod owner;
 mod record;
 pub mod seed;
 pub mod service;

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use skep_proto::v1::{Availability, Node, NodeSpec, Role};
+use skep_proto::v1::{Availability, Node, NodeSpec, PortProtocol, Role};
 use skep_proto::{Error, Result};
 
 use super::check;
@@ -106,6 +106,16 @@ pub fn validate_id(field: &str, id: &str) -> Result<()> {
         field,
         format!("{id:?} is not an id: 1 to 64 lower-case letters and digits"),
     ))
+}
+
+/// Whether a node has reported that a program of its host listens on a port.
+pub(crate) fn listens(node: &Node, protocol: PortProtocol, port: u32) -> bool {
+    let mut used = node.description.iter().flat_map(|d| &d.host_use);
+    used.any(|used| match protocol {
+        PortProtocol::Tcp => used.tcp_ports.binary_search(&port).is_ok(),
+        PortProtocol::Udp => used.udp_ports.binary_search(&port).is_ok(),
+        PortProtocol::Sctp => false,
+    })
 }
 
 #[cfg(test)]

@@ -136,11 +136,16 @@ pub(crate) fn reported_changes<'a>(
     changed.map(|volume| volume.name.as_str())
 }
 
-/// Whether two descriptions of a node differ in its volumes at most.
+/// Whether two descriptions of a node differ at most in its volumes, and in the ports and routes that
+/// its host uses.
 pub(crate) fn same_but_for_volumes(before: &Node, after: &Node) -> bool {
     let rest = |node: &Node| {
         let description = node.description.clone();
-        description.map(|d| NodeDescription { volumes: None, ..d })
+        description.map(|d| NodeDescription {
+            volumes: None,
+            host_use: None,
+            ..d
+        })
     };
     before.description == after.description || rest(before) == rest(after)
 }

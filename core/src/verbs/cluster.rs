@@ -42,6 +42,7 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
     node_spec.role = Role::Manager.into();
     node::validate(&node_spec)?;
     let mut founded = Cluster {
+        grants: Vec::new(),
         meta: asked.meta.clone(),
         spec: Some(cluster::canonical(&spec)),
         root_ca: Some(root.clone()),

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use skep_proto::grants::{config_stack, grant_name, labelled_stack};
 use skep_proto::names::{KUBE_LABEL, Words};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -79,6 +80,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
     let revision = revision(context, kind, found.id());
     let renews = spec.data != old.data || spec.templating != old.templating;
     if renews {
+        same_stack(kind, old, &spec).map_err(|e| e.on(about.as_str()))?;
         file::validate(kind, &spec).map_err(|e| e.on(about.as_str()))?;
         let id = new_id(context, kind, &spec.name)?;
         let new = put(object(kind, &id, spec, revision + 1));
@@ -93,6 +95,29 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
     }
     // Content is unchanged, but services that still use an older revision are updated.
     Ok(roll(context, verb, &found, found.id(), changes))
+}
+
+/// Refuses to overwrite the content of one stack's file on behalf of another, whoever asks.
+fn same_stack(kind: Kind, old: &FileSpec, new: &FileSpec) -> Result<()> {
+    let stack = if kind == Kind::Secret {
+        labelled_stack
+    } else {
+        config_stack
+    };
+    let (owner, writer) = (
+        grant_name(stack(&old.labels)),
+        grant_name(stack(&new.labels)),
+    );
+    if owner == writer {
+        return Ok(());
+    }
+    let (word, name) = (kind.word(), &old.name);
+    Err(Error::precondition(format!(
+        "{word} {name} belongs to the stack {owner}, and cannot be overwritten for the stack {writer}"
+    ))
+    .hint(format!(
+        "remove it, or check who uses it and transfer it: skep stack adopt {writer} {word} {name}"
+    )))
 }
 
 /// Merges the given spec into the old one: without data, the old data is kept.

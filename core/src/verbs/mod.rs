@@ -20,6 +20,7 @@ mod move_manager;
 mod network;
 mod newer;
 mod node;
+mod owners;
 mod rebalance;
 mod references;
 mod remove_node;
@@ -44,8 +45,8 @@ use skep_proto::{Error, Result};
 pub(crate) use crate::state::change::{patch_node, patch_task, put, remove};
 pub use restore::{restored, was_manager};
 
-use crate::redact;
 use crate::state::{Nanos, Seed, World};
+use crate::{redact, rights};
 
 /// Result of a write operation: changes of the replicated state, and the response.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -70,6 +71,9 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
     let context = Context { world, now, seed };
     let execution = room::made(&context, run(&context, verb, request.renew)?);
     limits::check(world, &execution.changes)?;
+    if let Some(asker) = &request.asker {
+        rights::check_outcome(world, asker, &execution.changes)?;
+    }
     Ok(match updated_kind(verb) {
         Some(kind) if request.renew && !has_older_manager(world) => {
             renewed(&context, kind, execution)
@@ -174,6 +178,8 @@ fn run(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Execution> {
         Verb::ChangeVolume(verb) => volume::change(context, verb),
         Verb::ReportVolume(verb) => volume_report::report(context, verb),
         Verb::RaiseLevel(verb) => cluster::raise_level(context, verb),
+        Verb::SetOwner(verb) => owners::transfer(context, verb),
+        Verb::SetGrant(verb) => owners::grant(context, verb),
         Verb::NodeSeen(verb) => session::node_seen(context, verb),
         Verb::NodeLost(verb) => session::node_lost(context, verb),
         Verb::ReportStatuses(verb) => session::report_statuses(context, verb),
@@ -198,9 +204,10 @@ impl Context<'_> {
         &self,
         kind: Kind,
         id: &str,
-        changes: Vec<Change>,
+        mut changes: Vec<Change>,
         warnings: Vec<String>,
     ) -> Execution {
+        owners::record(self.world, &mut changes);
         let mut after = self.world.clone();
         if !changes.is_empty() {
             after.apply(&Transaction {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use skep_proto::grants::labelled_stack;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Mount, Service, ServiceSpec, SwarmVolume, VolumeKind};
@@ -11,6 +12,7 @@ use skep_proto::{Error, Result};
 use crate::planner::volumes::{is_ignored, suits};
 use crate::resolve::node_name;
 use crate::state::World;
+use crate::state::owner::is_named_after;
 use crate::state::service::{current_volumes, is_singleton, names_slot};
 use crate::state::volume::{holder, loss};
 
@@ -47,6 +49,10 @@ pub(super) fn check(
             warnings.extend(ambiguous(world, &name, spec, mount).filter(|_| is_new));
             continue;
         };
+        if is_new {
+            check_owner(volume, spec)
+                .map_err(|error| error.on(format!("service {}", spec.name)))?;
+        }
         let is_same = |old: &&Mount| {
             (&old.volume_driver, &old.volume_options)
                 == (&mount.volume_driver, &mount.volume_options)
@@ -63,6 +69,20 @@ pub(super) fn check(
     warnings.dedup();
     warnings.truncate(WARNINGS_MAX);
     Ok(warnings)
+}
+
+/// Fails if the stack's own name for a volume is taken by a stack with a shorter name: `data` of
+/// `shop_eu` and `eu_data` of `shop` would be one volume.
+fn check_owner(volume: &SwarmVolume, spec: &ServiceSpec) -> Result<()> {
+    let (name, owner, stack) = (&volume.name, &volume.stack, labelled_stack(&spec.labels));
+    if !(is_named_after(name, stack) && is_named_after(stack, owner)) {
+        return Ok(());
+    }
+    Err(
+        Error::precondition(format!("volume {name} belongs to the stack {owner}")).hint(format!(
+            "give it another name, or transfer it: skep stack adopt {stack} volume {name}"
+        )),
+    )
 }
 
 /// Fails if the mount asks for another driver or other options than the volume has: engines apply them

@@ -1,16 +1,18 @@
 //! Write operations for what workers' sessions report: nodes connected or lost, and task statuses.
 
+use std::collections::BTreeSet;
+
 use std::collections::BTreeMap;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    CompanionStatus, Node, NodeLost, NodePatch, NodeSeen, NodeState, NodeStatus, ReportStatuses,
-    TaskPatch, TaskReport, TaskState, TaskStatus,
+    CompanionStatus, HostUse, Node, NodeLost, NodePatch, NodeSeen, NodeState, NodeStatus,
+    PortProtocol, ReportStatuses, TaskPatch, TaskReport, TaskState, TaskStatus,
 };
 use skep_proto::{Error, Result};
 
 use super::{Change, Context, Execution, newer, node, patch_node, patch_task};
-use crate::state::{Nanos, description};
+use crate::state::{Nanos, World, description};
 
 /// Maximum length of the message and the error in a task's status, in bytes. Limited because the
 /// task history is in memory.
@@ -53,7 +55,10 @@ pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execut
     };
     let accepted = |said| description::accepted(context.world, number, said);
     let description = verb.description.as_ref().map(accepted).transpose();
-    let description = description.map_err(|e| e.on(format!("node {id}")))?;
+    let mut description = description.map_err(|e| e.on(format!("node {id}")))?;
+    if let Some(used) = description.as_mut().and_then(|d| d.host_use.as_mut()) {
+        without_ports_of_tasks(context.world, id, used);
+    }
     let patch = NodePatch {
         id: id.clone(),
         status: (found.status.as_ref() != Some(&status)).then_some(status),
@@ -72,6 +77,22 @@ pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execut
         changes.extend(newer::adopted(context, id, &verb.running));
     }
     Ok(context.acknowledge(id, changes, warnings))
+}
+
+/// Removes the ports on which the engine listens for the node's tasks: they are free again with these.
+fn without_ports_of_tasks(world: &World, node_id: &str, used: &mut HostUse) {
+    let tasks = world
+        .tasks_on_node(node_id)
+        .filter(|task| !task.is_terminal());
+    let held = tasks.flat_map(|task| {
+        let bound = task.status.iter().flat_map(|status| &status.ports);
+        task.host_ports.iter().chain(bound)
+    });
+    let held: BTreeSet<_> = held.map(|p| (p.protocol(), p.published_port)).collect();
+    used.tcp_ports
+        .retain(|port| !held.contains(&(PortProtocol::Tcp, *port)));
+    used.udp_ports
+        .retain(|port| !held.contains(&(PortProtocol::Udp, *port)));
 }
 
 /// Marks as down the nodes that a restored swarm awaits in vain, because their host has since joined

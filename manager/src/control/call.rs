@@ -111,6 +111,16 @@ impl Call {
     }
 }
 
+/// Returns why the caller's role does not allow a verb; `None` if it does, or the caller has none.
+pub(super) fn role_refusal<T>(
+    world: &World,
+    request: &tonic::Request<T>,
+    verb: Option<&Verb>,
+) -> Option<Error> {
+    let rights = rights(world, &skep_proto::transport::caller(request).ok()?).ok()?;
+    rights.role_allows(world, verb?).err()
+}
+
 /// Whether only managers may send this verb, because it reports a fact. Operators state what they
 /// want.
 fn is_internal(verb: &Verb) -> bool {
@@ -142,6 +152,8 @@ fn is_internal(verb: &Verb) -> bool {
         | Verb::RemoveJoinToken(_)
         | Verb::UpdateCluster(_)
         | Verb::RaiseLevel(_)
+        | Verb::SetOwner(_)
+        | Verb::SetGrant(_)
         | Verb::RevokeContext(_) => false,
         // An operator asks for a new root or supplies one; the manager cross-signs it with
         // the present one.

@@ -27,7 +27,7 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::call::Call;
+use super::call::{Call, role_refusal};
 use super::names::Names;
 use super::parts::Parts;
 use super::past::Past;
@@ -145,6 +145,21 @@ impl ControlService {
         let path = format!("/skep.v1.Control/{method}");
         Call::of(&self.world(), request, &path, action)
             .map_err(|error| self.refused(&Origin::of(request), action, object, error))
+    }
+
+    /// Authorizes a write. A refusal names the role that this very write needs.
+    fn call_for_write<T>(
+        &self,
+        request: &Request<T>,
+        verb: Option<&Verb>,
+        action: &'static str,
+        object: &str,
+    ) -> Result<Call> {
+        let world = self.world();
+        Call::of(&world, request, "/skep.v1.Control/Write", action).map_err(|error| {
+            let error = role_refusal(&world, request, verb).unwrap_or(error);
+            self.refused(&Origin::of(request), action, object, error)
+        })
     }
 
     /// Returns a state with all acknowledged writes. The caller is authorized by it once more, since
@@ -305,7 +320,7 @@ impl Control for ControlService {
                 if error.object.starts_with("context ") {
                     self.fresh_world(Instant::now() + CATCH_UP_TIMEOUT).await?;
                 }
-                self.call_for(&request, "Write", action, object)?
+                self.call_for_write(&request, verb, action, object)?
             }
         };
         let mut answer = self.write_checked(&mut call, request.into_inner()).await;
@@ -392,7 +407,13 @@ impl Control for ControlService {
     }
 
     async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {
-        let call = self.call(&request, "Plan", "a dry run")?;
+        let verb = request
+            .get_ref()
+            .write
+            .as_ref()
+            .and_then(|w| w.verb.as_ref());
+        let call = self.call(&request, "Plan", "a dry run");
+        let call = call.map_err(|e| role_refusal(&self.world(), &request, verb).unwrap_or(e))?;
         let plan = self.plan_checked(call, request.into_inner()).await?;
         Ok(Response::new(plan))
     }

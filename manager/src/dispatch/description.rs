@@ -19,6 +19,9 @@ pub fn completed(world: &World, node_id: &str, mut new: NodeDescription) -> Node
     if new.volumes.is_none() {
         new.volumes = known.and_then(|known| known.volumes.clone());
     }
+    if new.host_use.is_none() {
+        new.host_use = known.and_then(|known| known.host_use.clone());
+    }
     let (None, Some(known)) = (new.resources, known) else {
         return new;
     };
@@ -29,6 +32,7 @@ pub fn completed(world: &World, node_id: &str, mut new: NodeDescription) -> Node
     completed.attached = new.attached;
     completed.encryption = new.encryption;
     completed.volumes = new.volumes;
+    completed.host_use = new.host_use;
     completed.platform = new.platform.or(completed.platform);
     let error = new.engine.map(|engine| engine.error).unwrap_or_default();
     // A known error stands until the engine has answered.

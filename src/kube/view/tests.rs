@@ -22,6 +22,7 @@ const SINCE_NS: i64 = 1_767_225_600_000_000_000;
 
 fn meta(id: &str, version: u64) -> Option<Meta> {
     Some(Meta {
+        owner: None,
         id: id.to_owned(),
         version,
         status_version: version,

@@ -205,6 +205,14 @@ impl Book {
         (!owner.task_id.is_empty()).then_some(owner.task_id.as_str())
     }
 
+    /// Returns the stack of the task that sent the DNS query, if it has one.
+    fn stack(&self, asker: Asker<'_>) -> Option<&str> {
+        let sender = self.networks.get(asker.network)?.owners.get(&asker.addr)?;
+        let key = (asker.network.to_owned(), sender.service_id.clone());
+        let stack = self.tables.backends.get(&key)?.service.owner.as_str();
+        (!stack.is_empty()).then_some(stack)
+    }
+
     /// Returns the client's networks, first the one whose gateway received the query.
     fn of<'a>(&'a self, asker: Asker<'a>) -> impl Iterator<Item = &'a Arc<HostNetwork>> {
         let others = self
@@ -223,8 +231,14 @@ impl Book {
     /// is in lower case and has no trailing dot.
     pub fn find(&self, asker: Asker<'_>, name: &str) -> Option<Vec<IpAddr>> {
         let named: Vec<_> = self.of(asker).filter(|network| !network.ingress).collect();
-        let mut all = named.iter();
-        if let Some(found) = all.find_map(|network| self.find_on(&network.id, name)) {
+        // No other stack on a shared network can take over the names of the client's own.
+        let mut stacks = self.stack(asker).map(Some).into_iter().chain([None]);
+        let on_any = |stack| {
+            named
+                .iter()
+                .find_map(|network| self.find_on(&network.id, name, stack))
+        };
+        if let Some(found) = stacks.find_map(on_any) {
             return Some(found);
         }
         let mut endings = OF_CLUSTERS.iter();
@@ -243,7 +257,7 @@ impl Book {
         };
         let mut called = named.iter().filter(is_called);
         called.find_map(|network| {
-            let found = self.find_on(&network.id, name);
+            let found = self.find_on(&network.id, name, None);
             found.or_else(|| self.find_pod(&network.id, name, last))
         })
     }
@@ -267,31 +281,34 @@ impl Book {
         })
     }
 
-    fn find_on(&self, network_id: &str, name: &str) -> Option<Vec<IpAddr>> {
+    /// Looks a name up on one network; with a `stack`, among the services of that stack only.
+    fn find_on(&self, network_id: &str, name: &str, stack: Option<&str>) -> Option<Vec<IpAddr>> {
         let names = self.networks.get(network_id)?;
-        let group = |service_id: &String| {
-            let key = (network_id.to_owned(), service_id.clone());
-            self.tables.backends.get(&key)
+        let called = |name: &str| {
+            let groups = names.services.get(name)?.keys().filter_map(|service_id| {
+                let key = (network_id.to_owned(), service_id.clone());
+                self.tables.backends.get(&key)
+            });
+            let groups =
+                groups.filter(|group| stack.is_none_or(|stack| group.service.owner == stack));
+            Some(groups.collect::<Vec<&Group>>()).filter(|groups| !groups.is_empty())
         };
         let bare = name.strip_prefix(TASKS);
         if bare.is_none()
-            && let Some(services) = names.services.get(name)
+            && let Some(groups) = called(name)
         {
-            let found = services.keys().filter_map(group);
-            return Some(found.flat_map(|g| of_service(g, name)).collect());
+            return Some(groups.iter().flat_map(|g| of_service(g, name)).collect());
         }
         // An alias that begins with the prefix leads to the tasks also without it.
         let alias = format!("{TASKS}{}", bare.unwrap_or(name));
         for name in [Some(alias.as_str()), bare].into_iter().flatten() {
-            if let Some(services) = names.services.get(name) {
-                let found = services.keys().filter_map(group);
-                return Some(found.flat_map(|g| of_tasks(g, name)).collect());
+            if let Some(groups) = called(name) {
+                return Some(groups.iter().flat_map(|g| of_tasks(g, name)).collect());
             }
         }
         let (service, _) = name.split_once('.')?;
-        let services = names.services.get(service)?;
-        let found = services.keys().filter_map(group);
-        let found: Vec<Vec<IpAddr>> = found.filter_map(|g| of_task(g, name)).collect();
+        let groups = called(service)?;
+        let found: Vec<Vec<IpAddr>> = groups.iter().filter_map(|g| of_task(g, name)).collect();
         (!found.is_empty()).then(|| found.concat())
     }
 

@@ -307,3 +307,21 @@ fn a_container_that_is_no_task_has_its_own_names() {
     let whose = book.whose(asker, "10.0.2.130".parse().unwrap());
     assert_eq!(whose, Some(Some("tool.back".into())));
 }
+
+#[test]
+fn a_task_gets_the_names_of_its_own_stack_first() {
+    let mut all = tables();
+    let mut guest = task("guest", 1, "10.0.1.9", true);
+    guest.aliases = vec!["db".into()];
+    all.backends
+        .iter_mut()
+        .for_each(|own| own.owner = "pay".into());
+    all.backends.push(service(FRONT, "guest", &[], vec![guest]));
+    let book = book_of(&[all]);
+    // web.1 is on both networks, and web.2 only on that of the guest.
+    assert_eq!(
+        ask(&book, from(FRONT, "10.0.1.3"), "db"),
+        "10.0.2.11 10.0.2.13"
+    );
+    assert_eq!(ask(&book, from(FRONT, "10.0.1.4"), "db"), "10.0.1.9");
+}

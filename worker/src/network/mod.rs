@@ -40,6 +40,7 @@ pub use kernel::own_addrs::{addresses as own_addresses, is_of_engine};
 pub use reconciler::{follow, leave};
 pub use wireguard::Keys;
 
+pub(crate) use self::kernel::conntrack::dump;
 pub(crate) use self::kernel::{namespace, run};
 
 use self::kernel::ipv6;

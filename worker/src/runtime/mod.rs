@@ -228,6 +228,11 @@ pub type Progress = Box<dyn Fn(String) + Send + Sync>;
 
 /// Runs containers. Every call has its own timeout and can safely be retried.
 pub trait Runtime: Send + Sync + 'static {
+    /// Whether containers run on the host of this process, and so compete for its ports and routes.
+    fn shares_host(&self) -> bool {
+        false
+    }
+
     /// Describes the engine and its host.
     fn describe(&self) -> impl Future<Output = Result<EngineFacts>> + Send;
 

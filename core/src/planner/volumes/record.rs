@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use skep_proto::names::STACK_LABEL;
+use skep_proto::grants::Owned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{Node, NodeState, Service, SwarmVolume, Task, TaskState, VolumeCopy};
@@ -15,6 +15,7 @@ use super::kind::{self, User};
 use crate::planner::home;
 use crate::planner::orchestrate::slot_key;
 use crate::resolve::node_name;
+use crate::state::owner::is_named_after;
 use crate::state::service::names_slot;
 use crate::state::volume::{has_started, is_single, new_volume, owner, set_copy};
 use crate::state::{Nanos, World};
@@ -63,13 +64,19 @@ fn has_used(task: &Task) -> bool {
     task.state() == TaskState::Starting || has_started(task)
 }
 
+/// Gives the volume to a stack that mounts it. The first one keeps it, unless another turns out to
+/// have named it; so does one that an operator has chosen.
+fn set_stack(volume: &mut SwarmVolume, stack: &str) {
+    let is_namesake =
+        is_named_after(&volume.name, stack) && !is_named_after(&volume.name, &volume.stack);
+    if volume.meta().owner.is_none() && (volume.stack.is_empty() || is_namesake) {
+        stack.clone_into(&mut volume.stack);
+    }
+}
+
 /// Names the owner. Its id is recorded only once one of its tasks has used the volume.
 pub(super) fn set_owner(volume: &mut SwarmVolume, service: &Service) {
-    let labels = service.spec.as_ref().map(|spec| &spec.labels);
-    let stack = labels.and_then(|labels| labels.get(STACK_LABEL));
-    if let Some(stack) = stack {
-        volume.stack.clone_from(stack);
-    }
+    set_stack(volume, service.owner_stack());
     if volume.service_name != service.name() {
         service.name().clone_into(&mut volume.service_name);
         volume.service_id.clear();
@@ -78,6 +85,11 @@ pub(super) fn set_owner(volume: &mut SwarmVolume, service: &Service) {
 
 fn update_owner(world: &World, volume: &mut SwarmVolume, users: &[User<'_>], tasks: &[&Arc<Task>]) {
     let present = owner(world, volume);
+    let mut services = users.iter().map(|user| user.service);
+    let namesake = services.find(|service| is_named_after(&volume.name, service.owner_stack()));
+    if let Some(service) = namesake {
+        set_stack(volume, service.owner_stack());
+    }
     // A job owns a volume only until another service mounts it.
     let candidate = users
         .iter()

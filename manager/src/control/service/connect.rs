@@ -2,6 +2,7 @@
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::Reach;
+use skep_proto::v1::reach::What;
 use skep_proto::{Result, companions};
 
 use super::ControlService;
@@ -10,6 +11,9 @@ use crate::control::pending::Pending;
 use crate::control::reach::{self, Requests, Responses};
 use crate::control::{containers, volumes};
 use crate::state::World;
+
+/// Options of `ps` for its usual columns, with the names of programs instead of their command lines.
+const WITHOUT_ARGUMENTS: &str = "-eo user,pid,ppid,c,stime,tty,time,comm";
 
 impl ControlService {
     /// Opens a connection to a task's container, or to the volumes or the engine of a node.
@@ -46,6 +50,11 @@ impl ControlService {
         pending.set_object(companions::reference(&task.short_name(), container));
         reach::log(world, &call.caller, task, &reach);
         reach.reference = companions::reference(task.id(), container);
+        if let Some(What::Processes(processes)) = &mut reach.what
+            && !call.rights.may_see_arguments(world, task)
+        {
+            WITHOUT_ARGUMENTS.clone_into(&mut processes.arguments);
+        }
         let responses = self.parts.reach.reach(reach, requests, false).await?;
         Ok(reach::named(responses, world, task))
     }

@@ -138,15 +138,18 @@ pub(super) async fn work_changed(applied: &mut broadcast::Receiver<Arc<Applied>>
     }
 }
 
-/// Raises the state's level once a service mounts a named volume and every manager knows volumes. The
-/// planner then adopts them.
+/// Raises the state's level once a service mounts a named volume or a deployer exists, and every manager
+/// knows the level. The planner then adopts the volumes, and nodes report what their hosts use.
 async fn raise_level(parts: &Parts, world: &World) {
-    let Some(level) = world.level_for_volumes() else {
+    let Some(level) = world.level_for_volumes().or(world.level_for_owners()) else {
         return;
     };
     if level::behind(world, &parts.follow.levels(), level).is_empty() {
         match write(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
-            Ok(()) => tracing::info!(level, "raised the state's level, to keep track of volumes"),
+            Ok(()) => tracing::info!(
+                level,
+                "raised the state's level, to keep track of volumes and owners"
+            ),
             Err(error) => tracing::warn!(%error, level, "cannot raise the state's level"),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::grants::Owned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     AttachedContainer, Network, NetworkAddress, Node, NodeState, Service, Task, TaskState,
@@ -111,7 +112,7 @@ impl Changes {
             let endpoint = s.spec.as_ref().and_then(|s| s.endpoint.as_ref());
             let hold_ns = s.spec.as_ref().and_then(hold_ns);
             let endpoint = endpoint.map(|e| (e.sticky, e.local_first, e.virtual_ports.clone()));
-            (endpoint, hold_ns)
+            (endpoint, hold_ns, s.owner_stack().to_owned())
         };
         let same_ports = before.map(|s| &s.ports) == after.map(|s| &s.ports);
         if old == new && same_ports && before.map(spread) == after.map(spread) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_proto::grants::Owned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     AttachedContainer, Backends, BackendsKey, Encryption, Endpoint, HostNetwork, Network,
@@ -262,6 +263,7 @@ fn backends(world: &World, (network_id, service_id): &Key, which: &Which) -> Opt
             service_id: service_id.clone(),
         }),
         service_name: name.unwrap_or_default().to_owned(),
+        owner: service.map_or("", |s| s.owner_stack()).to_owned(),
         sticky: spread.is_some_and(|e| e.sticky),
         local_first: spread.is_some_and(|e| e.local_first),
         hold_ns: spec.and_then(hold_ns).unwrap_or_default(),

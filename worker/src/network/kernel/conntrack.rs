@@ -132,16 +132,26 @@ pub fn each(look: impl FnMut(&[u8])) -> io::Result<()> {
     each_on_socket(look).map(drop)
 }
 
-fn each_on_socket(mut look: impl FnMut(&[u8])) -> io::Result<OwnedFd> {
+fn each_on_socket(look: impl FnMut(&[u8])) -> io::Result<OwnedFd> {
+    let request = message(GET, REQUEST | DUMP, 0, &[]);
+    dump(SockProtocol::NetlinkNetFilter, &request, look)
+}
+
+/// Sends a netlink request for a list, and calls `look` with the body of each entry.
+pub(crate) fn dump(
+    protocol: SockProtocol,
+    request: &[u8],
+    mut look: impl FnMut(&[u8]),
+) -> io::Result<OwnedFd> {
     let netlink = socket(
         AddressFamily::Netlink,
         SockType::Raw,
         SockFlag::SOCK_CLOEXEC,
-        SockProtocol::NetlinkNetFilter,
+        protocol,
     )?;
     setsockopt(&netlink, ReceiveTimeout, &TimeVal::new(TIMEOUT_S, 0))?;
     let fd = netlink.as_raw_fd();
-    send(fd, &message(GET, REQUEST | DUMP, 0, &[]), MsgFlags::empty())?;
+    send(fd, request, MsgFlags::empty())?;
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let length = recv(fd, &mut buffer, MsgFlags::empty())?;

@@ -229,6 +229,10 @@ async fn turn(semaphore: &Semaphore) -> Result<tokio::sync::SemaphorePermit<'_>>
 }
 
 impl Runtime for DockerRuntime {
+    fn shares_host(&self) -> bool {
+        true
+    }
+
     async fn describe(&self) -> Result<EngineFacts> {
         let info = self
             .client

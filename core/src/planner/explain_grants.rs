@@ -1,0 +1,35 @@
+//! Explains how much of its quotas a stack uses.
+
+use skep_proto::grants::{Owned, Quota, grant_name};
+use skep_proto::v1::Service;
+
+use crate::state::World;
+
+/// Returns a note on each quota of a stack.
+pub(super) fn notes(world: &World, stack: &str) -> Vec<String> {
+    usage(world, stack).map(|(note, _)| note).collect()
+}
+
+/// Iterates over notes on the quotas that keep deployers from adding a task to a service.
+pub(super) fn reached(world: &World, service: &Service) -> impl Iterator<Item = String> {
+    let usage = usage(world, service.owner_stack());
+    usage.filter_map(|(note, is_reached)| is_reached.then_some(note))
+}
+
+fn usage(world: &World, owner: &str) -> impl Iterator<Item = (String, bool)> {
+    let (stack, grant) = (grant_name(owner), world.grant(owner));
+    Quota::ALL.into_iter().filter_map(move |quota| {
+        let (name, limit) = (quota.name(), quota.limit(&grant)?);
+        let used = world.quota_used(owner, quota);
+        let amounts = (quota.format(used), quota.format(limit));
+        let mut note = format!(
+            "stack {stack} uses {} of its quota {name}={}",
+            amounts.0, amounts.1
+        );
+        if used >= limit {
+            note +=
+                &format!("; deployers can add more after: skep stack grant {stack} --{name} MORE");
+        }
+        Some((note, used >= limit))
+    })
+}

@@ -1,0 +1,289 @@
+//! Judges a deployer's write by the state that results from it, whichever verb and API it came by.
+
+use skep_proto::grants::{Owned, Quota, grant_name};
+use skep_proto::objects::Filed;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    Change, Concurrency, ContextRole, FileSpec, Kind, Network, Service, ServiceSpec, Transaction,
+};
+use skep_proto::{Error, Result};
+
+use super::Rights;
+use super::kube::KubeObject;
+use super::rules::{self, Candidate};
+use super::table::{FIELDS, NEEDS_OPERATOR, Table};
+use crate::state::file::used_by;
+use crate::state::{Changed, World};
+
+/// The states before and after a write, and who makes it.
+struct Outcome<'a> {
+    rights: &'a Rights,
+    table: &'a Table<'a>,
+    before: &'a World,
+    after: &'a World,
+}
+
+/// Refuses changes that leave the scope, the table or the grant.
+pub(super) fn check(
+    rights: &Rights,
+    table: &Table<'_>,
+    world: &World,
+    changes: &[Change],
+) -> Result<()> {
+    let mut after = world.clone();
+    let applied = after.apply(&Transaction {
+        changes: changes.to_vec(),
+        ..Transaction::default()
+    });
+    let outcome = Outcome {
+        rights,
+        table,
+        before: world,
+        after: &after,
+    };
+    applied
+        .changed
+        .iter()
+        .try_for_each(|changed| outcome.judge(changed))
+}
+
+/// Whether a request has a spec that no deployer may write, whatever its scope and grant.
+pub(super) fn needs_operator(world: &World, verb: &Verb) -> bool {
+    let spec = match verb {
+        Verb::CreateService(verb) => &verb.spec,
+        Verb::UpdateService(verb) => &verb.spec,
+        Verb::CreateNetwork(verb) => return verb.spec.as_ref().is_some_and(|spec| spec.ingress),
+        _ => return false,
+    };
+    let rights = Rights {
+        role: ContextRole::Deployer,
+        stacks: Vec::new(),
+        prefixes: vec![String::new()],
+    };
+    let outcome = Outcome {
+        rights: &rights,
+        table: &FIELDS,
+        before: world,
+        after: world,
+    };
+    let service = Service {
+        spec: spec.clone(),
+        ..Service::default()
+    };
+    let old = world.service_named(service.name()).map(AsRef::as_ref);
+    outcome
+        .spec(old, &service)
+        .is_err_and(|error| error.hint.contains(NEEDS_OPERATOR))
+}
+
+impl Outcome<'_> {
+    fn judge(&self, changed: &Changed) -> Result<()> {
+        let (rights, world) = (self.rights, self.before);
+        match changed {
+            Changed::Service(old, new) => {
+                old.iter().try_for_each(|old| rights.holds_service(old))?;
+                let Some(new) = new else { return Ok(()) };
+                self.service(old.as_deref(), new).map_err(|error| {
+                    if error.object.is_empty() {
+                        return error.on(format!("service {}", new.name()));
+                    }
+                    error
+                })
+            }
+            Changed::Task(old, new) => old.iter().chain(new).try_for_each(|task| {
+                let service = world.service(&task.service_id);
+                let service = service.or(self.after.service(&task.service_id));
+                service.map_or(Ok(()), |service| rights.holds_service(service))
+            }),
+            Changed::Secret(old, new) => self.file(Kind::Secret, old.as_deref(), new.as_deref()),
+            Changed::Config(old, new) => self.file(Kind::Config, old.as_deref(), new.as_deref()),
+            Changed::Network(Some(old), _) => {
+                rights.holds("network", old.name(), old.owner_stack())
+            }
+            Changed::Network(None, new) => new.iter().try_for_each(|new| {
+                let about = format!("network {}", new.name());
+                self.network(new).map_err(|error| error.on(about))
+            }),
+            Changed::Volume(..) => rights.holds_volume(world, changed.key().1),
+            Changed::Cluster(..) | Changed::Node(..) => Err(Error::permission(
+                "a deployer cannot change nodes or the swarm",
+            )
+            .hint(NEEDS_OPERATOR)),
+        }
+    }
+
+    fn service(&self, old: Option<&Service>, new: &Service) -> Result<()> {
+        match old {
+            None => self
+                .rights
+                .may_claim(self.before, "service", new.name(), new.owner_stack())?,
+            Some(old) => same_owner(old, new)?,
+        }
+        // A deployer may scale, stop and restart a service whatever an operator has given it.
+        if old.map(substance) != Some(substance(new)) {
+            self.spec(old, new)?;
+        }
+        self.quotas(old, new)
+    }
+
+    /// Applies the table to a service's spec.
+    fn spec(&self, old: Option<&Service>, new: &Service) -> Result<()> {
+        let Some(spec) = &new.spec else { return Ok(()) };
+        let candidate = Candidate {
+            rights: self.rights,
+            world: self.before,
+            after: self.after,
+            owner: new.owner_stack(),
+            grant: self.before.grant(new.owner_stack()),
+            old: old.and_then(|old| old.spec.as_ref()),
+            spec,
+        };
+        let rules = self.table.rules("ServiceSpec", spec)?;
+        rules.into_iter().try_for_each(|rule| candidate.apply(rule))
+    }
+
+    /// Refuses to take a total beyond its limit, or further beyond it.
+    fn quotas(&self, old: Option<&Service>, new: &Service) -> Result<()> {
+        let (owner, nodes) = (new.owner_stack(), self.after.node_count());
+        let (stack, grant) = (grant_name(owner), self.before.grant(owner));
+        for quota in Quota::ALL {
+            let Some(limit) = quota.limit(&grant) else {
+                continue;
+            };
+            let name = quota.name();
+            let rule = format!("the quota {name}={} of stack {stack}", quota.format(limit));
+            let gaps = |service: &Service| unbounded(quota, service);
+            if let Some(gap) = gaps(new) {
+                let tasks = |service: &Service| Quota::Replicas.used_by(service, nodes);
+                if old.is_none_or(|old| gaps(old).is_none() || tasks(new) > tasks(old)) {
+                    return Err(Error::permission(format!("{rule} requires that {gap}")).hint(format!(
+                        "an administrator can lift the quota: skep stack grant {stack} --{name} any"
+                    )));
+                }
+            }
+            let grows = quota.used_by(new, nodes) > old.map_or(0, |old| quota.used_by(old, nodes));
+            let total = self.after.quota_used(owner, quota);
+            if grows && total > limit {
+                let total = quota.format(total);
+                return Err(Error::permission(format!(
+                    "this exceeds {rule}: it would use {total}"
+                ))
+                .hint(format!(
+                    "an administrator can raise it: skep stack grant {stack} --{name} {total}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn file<T: Owned + Filed>(&self, kind: Kind, old: Option<&T>, new: Option<&T>) -> Result<()> {
+        let (rights, world) = (self.rights, self.before);
+        if old.into_iter().chain(new).any(|file| is_quota(file.file())) {
+            return Err(
+                Error::permission("a deployer cannot change a ResourceQuota")
+                    .hint("this needs the role administrator"),
+            );
+        }
+        let Some(old) = old else {
+            return new.map_or(Ok(()), |new| {
+                self.table.rules("FileSpec", new.file())?;
+                // A new revision is judged with the one that it supersedes.
+                let earlier = match kind {
+                    Kind::Secret => world.secret_named(new.name()).map(|s| s.file()),
+                    _ => world.config_named(new.name()).map(|c| c.file()),
+                };
+                match earlier {
+                    Some(earlier) => same_object(earlier, new.file()),
+                    None => rights.may_claim_file(world, kind, new.file()),
+                }
+            });
+        };
+        let Some(new) = new else {
+            // An old revision goes with its last reference, whoever owns it.
+            if !old.superseded_by().is_empty() {
+                return Ok(());
+            }
+            return rights.holds_file(world, kind, old.id());
+        };
+        rights.holds_file(world, kind, old.id())?;
+        same_owner(old, new)?;
+        same_object(old.file(), new.file())?;
+        if old.superseded_by() == new.superseded_by() {
+            return Ok(());
+        }
+        // New content reaches the services that use the file, now or with their next update.
+        for service in world.services_keeping(old.id()) {
+            if service
+                .spec
+                .iter()
+                .flat_map(used_by)
+                .any(|id| id == old.id())
+            {
+                rights.holds_service(service)?;
+                let about = format!("service {}", service.name());
+                self.spec(Some(service), service)
+                    .map_err(|error| error.on(about))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn network(&self, new: &Network) -> Result<()> {
+        let Some(spec) = &new.spec else { return Ok(()) };
+        self.rights
+            .may_claim(self.before, "network", new.name(), new.owner_stack())?;
+        let mut found = self.table.rules("NetworkSpec", spec)?.into_iter();
+        found.try_for_each(|rule| rules::apply_to_network(rule, self.before, spec))
+    }
+}
+
+fn same_owner<T: Owned>(old: &T, new: &T) -> Result<()> {
+    if old.owner_stack() == new.owner_stack() && old.claimed_owner() == new.claimed_owner() {
+        return Ok(());
+    }
+    Err(Error::permission(format!(
+        "a deployer cannot move an object from the stack {} to {}",
+        grant_name(old.owner_stack()),
+        grant_name(new.claimed_owner())
+    ))
+    .hint(format!("{NEEDS_OPERATOR}: skep stack adopt")))
+}
+
+/// Refuses to turn a config into an object of Kubernetes' API, or into another one.
+fn same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
+    match (KubeObject::of(&old.labels), KubeObject::of(&new.labels)) {
+        (None, None) => Ok(()),
+        (Some(old), Some(new)) if old.is_same_as(new) => Ok(()),
+        _ => Err(Error::permission(format!(
+            "a deployer cannot change which object of Kubernetes' API {} holds",
+            old.name
+        ))
+        .hint(NEEDS_OPERATOR)),
+    }
+}
+
+pub(super) fn is_quota(file: &FileSpec) -> bool {
+    KubeObject::of(&file.labels).is_some_and(KubeObject::is_quota)
+}
+
+/// Returns a service's spec without what scaling, stopping and restarting change.
+fn substance(service: &Service) -> ServiceSpec {
+    let mut spec = service.spec.clone().unwrap_or_default();
+    (spec.mode, spec.stopped) = (None, false);
+    spec.task.iter_mut().for_each(|task| task.force_update = 0);
+    spec
+}
+
+/// Says what a service has to do for a quota to bound it; `None` if it does.
+fn unbounded(quota: Quota, service: &Service) -> Option<String> {
+    let spec = service.spec.as_ref()?;
+    if spec
+        .schedule
+        .iter()
+        .any(|s| s.concurrency() == Concurrency::Allow)
+    {
+        return Some("the runs of a job do not overlap".to_owned());
+    }
+    let is_unset = quota != Quota::Replicas && quota.per_container(spec).any(|amount| amount == 0);
+    is_unset.then(|| format!("every container sets --{}", quota.name()))
+}

@@ -1,0 +1,428 @@
+//! The rules that `fields.txt` names: how far a deployer may use a field.
+//!
+//! A port, network, priority, server, log driver or label that a service has already may stay, because
+//! an operator or an earlier grant allowed it. Access to hosts, secrets and volumes never does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::IpNet;
+use skep_proto::grants::Owned;
+use skep_proto::names::{
+    FORM_LABEL, INPUT_ONCE_LABEL, KUBE_OBJECT_LABEL, STACK_LABEL, STANDBY_LABEL, Words,
+};
+use skep_proto::objects::{Filed, Identified};
+use skep_proto::v1::{
+    LogDriver, MountType, Network, NetworkAttachment, NetworkSpec, PortConfig, PortProtocol,
+    ServiceSpec, StackGrant,
+};
+use skep_proto::{Error, Result};
+
+use super::kube::KubeObject;
+use super::table::{NEEDS_OPERATOR, host_access};
+use super::{Rights, variables};
+use crate::resolve::node_name;
+use crate::state::World;
+use crate::state::network::{DATA_PATH_PORT_DEFAULT, is_of_the_engine};
+use crate::state::node::listens;
+
+/// Capabilities that Docker Engine gives every container, so that adding them adds nothing.
+const DEFAULT_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD \
+    NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
+/// Log drivers that connect to no address of the caller's choice.
+const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
+/// Options of log drivers that name no address or file.
+const LOG_OPTIONS: &str =
+    "max-size max-file compress mode max-buffer-size tag labels labels-regex env env-regex";
+/// Skep's own labels that its clients write for a deployer.
+const OWN_LABELS: [&str; 4] = [
+    FORM_LABEL,
+    INPUT_ONCE_LABEL,
+    KUBE_OBJECT_LABEL,
+    STANDBY_LABEL,
+];
+/// Default TCP ports of Skep's APIs and of its PROXY protocol relay.
+const SKEP_TCP_PORTS: [u32; 4] = [2376, 2377, 7946, 24_790];
+/// UDP port at which hosts probe each other.
+const PROBE_PORT: u32 = 24_789;
+/// Refused even while nothing listens, so that an operator can always get in.
+const SSH_PORT: u32 = 22;
+/// Ranges for private networks (RFC 1918, 4193 and 6598).
+const PRIVATE: [&str; 5] = [
+    "10.0.0.0/8",
+    "172.16.0.0/12",
+    "192.168.0.0/16",
+    "100.64.0.0/10",
+    "fc00::/7",
+];
+
+/// A service's spec as a deployer's write would leave it.
+pub(super) struct Candidate<'a> {
+    pub rights: &'a Rights,
+    pub world: &'a World,
+    /// State after the write, which may have new revisions of secrets and configs.
+    pub after: &'a World,
+    pub owner: &'a str,
+    pub grant: StackGrant,
+    /// Spec before the write.
+    pub old: Option<&'a ServiceSpec>,
+    pub spec: &'a ServiceSpec,
+}
+
+fn ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
+    spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports)
+}
+
+fn attachments(spec: &ServiceSpec) -> impl Iterator<Item = &NetworkAttachment> {
+    spec.task.iter().flat_map(|task| &task.networks)
+}
+
+fn priority(spec: &ServiceSpec) -> i32 {
+    let placement = spec.task.as_ref().and_then(|task| task.placement.as_ref());
+    placement.map_or(0, |placement| placement.priority)
+}
+
+fn log_driver(spec: &ServiceSpec) -> Option<&LogDriver> {
+    spec.task.as_ref()?.log_driver.as_ref()
+}
+
+fn prometheus(spec: &ServiceSpec) -> Option<&str> {
+    Some(&spec.scaling.as_ref()?.prometheus.as_ref()?.url)
+}
+
+fn labels(spec: &ServiceSpec) -> impl Iterator<Item = &BTreeMap<String, String>> {
+    spec.containers().map(|c| &c.labels).chain([&spec.labels])
+}
+
+fn lowest_oom_score(spec: &ServiceSpec) -> i64 {
+    spec.containers().map(|c| c.oom_score_adj).fold(0, i64::min)
+}
+
+fn unknown(rule: &str) -> Error {
+    Error::internal(format!("the table of fields names the unknown rule {rule}"))
+}
+
+impl Candidate<'_> {
+    /// Applies the rule of this name.
+    pub fn apply(&self, rule: &str) -> Result<()> {
+        match rule {
+            "capabilities" => self.capabilities(),
+            "labels" => self.labels(),
+            "logging" => self.logging(),
+            "mounts" => self.mounts(),
+            "networks" => attachments(self.spec).try_for_each(|on| self.network(on)),
+            "oom" => self.oom_score(),
+            "ports" => self.ports(),
+            "priority" => self.priority(),
+            "prometheus" => self.prometheus(),
+            "secrets" => self.secrets(),
+            _ => Err(unknown(rule)),
+        }
+    }
+
+    /// Refuses what the grant lacks. `flag` adds it.
+    fn not_granted(&self, what: &str, flag: &str) -> Error {
+        let stack = &self.grant.stack;
+        Error::permission(format!("the grant of stack {stack} does not allow {what}")).hint(
+            format!("an administrator can allow it: skep stack grant {stack} {flag}"),
+        )
+    }
+
+    fn capabilities(&self) -> Result<()> {
+        for added in self.spec.containers().flat_map(|c| &c.cap_add) {
+            let name = added.to_ascii_uppercase();
+            let name = name.strip_prefix("CAP_").unwrap_or(&name);
+            if !DEFAULT_CAPABILITIES.split(' ').any(|known| known == name) {
+                return Err(host_access(&format!("has the capability {added}")));
+            }
+        }
+        Ok(())
+    }
+
+    fn oom_score(&self) -> Result<()> {
+        if lowest_oom_score(self.spec) < self.old.map_or(0, lowest_oom_score) {
+            return Err(host_access("lowers its OOM score"));
+        }
+        Ok(())
+    }
+
+    fn labels(&self) -> Result<()> {
+        for (key, value) in labels(self.spec).flatten() {
+            let is_allowed = match key.as_str() {
+                STACK_LABEL => value == self.owner || self.rights.covers(value),
+                key if key.starts_with("io.skep.scale.") => true,
+                key => !key.starts_with("io.skep.") || OWN_LABELS.contains(&key),
+            };
+            let mut old = self.old.into_iter().flat_map(labels);
+            if !is_allowed && !old.any(|labels| labels.get(key) == Some(value)) {
+                let message = format!("a deployer cannot set the label {key} to this value");
+                return Err(Error::permission(message).hint(NEEDS_OPERATOR));
+            }
+        }
+        // Whoever writes one of these Secrets passes its content on to the service.
+        let space = self.spec.labels.get(STACK_LABEL).map_or("", String::as_str);
+        for name in variables::referenced_secrets(self.spec) {
+            match space {
+                "" | "default" => self.rights.holds("Secret", &name, "")?,
+                space => self
+                    .rights
+                    .holds("Secret", &format!("{space}_{name}"), space)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn logging(&self) -> Result<()> {
+        let settings = self.world.cluster().and_then(|c| c.spec.as_ref());
+        let default = settings.and_then(|settings| settings.log_driver.as_ref());
+        let known = [default, self.old.and_then(log_driver)];
+        let Some(driver) = log_driver(self.spec) else {
+            return Ok(());
+        };
+        let same: Vec<&LogDriver> = known
+            .into_iter()
+            .flatten()
+            .filter(|k| k.name == driver.name)
+            .collect();
+        if same.is_empty() && !LOG_DRIVERS.contains(&driver.name.as_str()) {
+            return Err(host_access(&format!("uses the log driver {}", driver.name)));
+        }
+        for (key, value) in &driver.options {
+            let is_known = same
+                .iter()
+                .any(|known| known.options.get(key) == Some(value));
+            if !is_known && !LOG_OPTIONS.split(' ').any(|harmless| harmless == key) {
+                return Err(host_access(&format!("sets the log option {key}")));
+            }
+        }
+        Ok(())
+    }
+
+    fn mounts(&self) -> Result<()> {
+        for mount in self.spec.containers().flat_map(|c| &c.mounts) {
+            let (source, driver) = (&mount.source, mount.volume_driver.as_str());
+            match mount.r#type() {
+                MountType::Bind => {
+                    return Err(host_access(&format!("mounts {source} of the host")));
+                }
+                MountType::Volume if !["", "local"].contains(&driver) => {
+                    return Err(host_access(&format!("uses the volume driver {driver}")));
+                }
+                MountType::Volume if !source.is_empty() => {
+                    self.rights.holds_volume(self.world, source)?;
+                }
+                MountType::Volume | MountType::Tmpfs => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses secrets outside the scope, since a task could show their content.
+    fn secrets(&self) -> Result<()> {
+        let (rights, world) = (self.rights, self.after);
+        let mounted = self.spec.containers().flat_map(|c| &c.secrets);
+        let measures = self.spec.scaling.iter().flat_map(|s| &s.prometheus);
+        let secrets = mounted.filter_map(|reference| world.secret(&reference.id));
+        for secret in secrets.chain(measures.filter_map(|m| world.secret_named(&m.secret))) {
+            // A transfer changes the newest revision, and holds for the older ones too.
+            let secret = world.secret_named(secret.name()).unwrap_or(secret);
+            rights.holds("secret", secret.name(), secret.owner_stack())?;
+        }
+        let configs = self.spec.containers().flat_map(|c| &c.configs);
+        for config in configs.filter_map(|reference| world.config(&reference.id)) {
+            if KubeObject::of(&config.file().labels).is_some_and(KubeObject::is_secret) {
+                rights.holds_config(config)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn priority(&self) -> Result<()> {
+        let wanted = priority(self.spec);
+        if wanted <= self.grant.priority || self.old.is_some_and(|old| wanted <= priority(old)) {
+            return Ok(());
+        }
+        let what = format!("a priority above {}", self.grant.priority);
+        Err(self.not_granted(&what, &format!("--priority {wanted}")))
+    }
+
+    fn prometheus(&self) -> Result<()> {
+        let Some(url) = prometheus(self.spec) else {
+            return Ok(());
+        };
+        let granted = self.grant.prometheus.iter().map(String::as_str);
+        let mut known = granted.chain(self.old.and_then(prometheus));
+        if known.any(|known| known.trim_end_matches('/') == url.trim_end_matches('/')) {
+            return Ok(());
+        }
+        Err(self.not_granted(
+            &format!("queries to {url}"),
+            &format!("--prometheus-add {url}"),
+        ))
+    }
+
+    fn ports(&self) -> Result<()> {
+        let key = |port: &PortConfig| {
+            (
+                port.protocol,
+                port.published_port,
+                port.mode,
+                port.bind.clone(),
+            )
+        };
+        let old: BTreeSet<_> = self.old.into_iter().flat_map(ports).map(key).collect();
+        // A number that is chosen automatically takes nothing from anybody.
+        let new = ports(self.spec).filter(|p| p.published_port != 0 && !old.contains(&key(p)));
+        for port in new {
+            let (number, protocol) = (port.published_port, port.protocol());
+            if let Some(user) = port_user(self.world, protocol, number) {
+                let name = protocol.word();
+                return Err(Error::permission(format!(
+                    "a deployer cannot publish port {number}/{name}: {user}"
+                ))
+                .hint(format!("publish another port; otherwise {NEEDS_OPERATOR}")));
+            }
+            let granted = self.grant.ports.as_ref();
+            if granted.is_some_and(|list| {
+                !list
+                    .ranges
+                    .iter()
+                    .any(|r| (r.first..=r.last).contains(&number))
+            }) {
+                let what = format!("publishing port {number}");
+                return Err(self.not_granted(&what, &format!("--port-add {number}")));
+            }
+        }
+        Ok(())
+    }
+
+    fn network(&self, attachment: &NetworkAttachment) -> Result<()> {
+        if attachment.network == "host" {
+            return Err(host_access("uses the host's network"));
+        }
+        let found = self.world.network(&attachment.network);
+        let Some(network) = found.filter(|_| !is_of_the_engine(&attachment.network)) else {
+            return Ok(());
+        };
+        let name = network.name();
+        if self.rights.includes(name, network.owner_stack()) {
+            return Ok(());
+        }
+        let old = self
+            .old
+            .into_iter()
+            .flat_map(attachments)
+            .find(|on| on.network == attachment.network);
+        let granted = self.grant.networks.as_ref();
+        if old.is_none()
+            && granted.is_some_and(|list| !list.names.iter().any(|n| n.eq_ignore_ascii_case(name)))
+        {
+            let what = format!("joining the network {name}");
+            return Err(self.not_granted(&what, &format!("--network-add {name}")));
+        }
+        let refused = |what: String| {
+            let message =
+                format!("on the network {name} of another owner, a deployer cannot {what}");
+            Err(Error::permission(message).hint(NEEDS_OPERATOR))
+        };
+        let fixed = |on: &NetworkAttachment| (on.virtual_addr.clone(), on.addrs.clone());
+        if fixed(attachment) != Default::default() && old.map(fixed) != Some(fixed(attachment)) {
+            return refused("choose addresses".to_owned());
+        }
+        let aliases = attachment.aliases.iter();
+        let aliases = aliases.filter(|alias| old.is_none_or(|old| !old.aliases.contains(alias)));
+        for alias in aliases.chain(old.is_none().then_some(&self.spec.name)) {
+            let bare = alias.strip_prefix("tasks.").unwrap_or(alias);
+            if bare.contains('.') {
+                return refused(format!("use the alias {alias}, which contains a dot"));
+            }
+            if let Some(user) = self.name_user(network, bare) {
+                return refused(format!(
+                    "answer to {bare}, which is a name of service {user}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a service outside the scope that is called `name`, or that belongs to the network's
+    /// stack and has this alias there. Guests may share aliases, as stacks behind one proxy do.
+    fn name_user(&self, network: &Network, name: &str) -> Option<&str> {
+        let owner = network.owner_stack();
+        let hosts = self.world.services_owned_by(owner).filter(|service| {
+            let on = service.spec.iter().flat_map(attachments);
+            let mut aliases = on
+                .filter(|on| on.network == network.id())
+                .flat_map(|on| &on.aliases);
+            !owner.is_empty() && aliases.any(|alias| alias.eq_ignore_ascii_case(name))
+        });
+        let named = self.world.service_named(name).filter(|service| {
+            let mut on = service.spec.iter().flat_map(attachments);
+            on.any(|on| on.network == network.id())
+        });
+        let mut users = named.into_iter().chain(hosts);
+        let user = users.find(|service| self.rights.holds_service(service).is_err());
+        user.map(|service| service.name())
+    }
+}
+
+/// Says who needs a port of the hosts; `None` if nobody is known to.
+fn port_user(world: &World, protocol: PortProtocol, number: u32) -> Option<String> {
+    let settings = world.cluster().and_then(|c| c.spec.as_ref());
+    let tunnel = settings.map(|s| s.data_path_port).filter(|port| *port != 0);
+    let tunnel = tunnel.unwrap_or(DATA_PATH_PORT_DEFAULT);
+    let is_own = match protocol {
+        PortProtocol::Tcp if number == SSH_PORT => {
+            return Some("it is the hosts' port for ssh".to_owned());
+        }
+        PortProtocol::Tcp => SKEP_TCP_PORTS.contains(&number),
+        // Encrypted traffic uses the port after the tunnel's.
+        PortProtocol::Udp => [tunnel, tunnel + 1, PROBE_PORT].contains(&number),
+        PortProtocol::Sctp => return None,
+    };
+    if is_own {
+        return Some("Skep uses it".to_owned());
+    }
+    let listener = world.nodes().find(|node| listens(node, protocol, number));
+    listener.map(|node| format!("a program on {} listens on it", node_name(node)))
+}
+
+/// Applies the rule of this name to a new network.
+pub(super) fn apply_to_network(rule: &str, world: &World, spec: &NetworkSpec) -> Result<()> {
+    if rule != "subnets" {
+        return Err(unknown(rule));
+    }
+    let parse = |text: &str| text.parse::<IpNet>().ok();
+    let pools = world.cluster().into_iter().flat_map(|c| &c.spec);
+    let pools = pools
+        .flat_map(|settings| &settings.address_pools)
+        .map(String::as_str);
+    let private: Vec<IpNet> = pools.chain(PRIVATE).filter_map(parse).collect();
+    for net in spec
+        .subnets
+        .iter()
+        .filter_map(|subnet| parse(&subnet.subnet))
+    {
+        let refused = |why: String| {
+            Err(
+                Error::permission(format!("a deployer cannot use the subnet {net}: {why}")).hint(
+                    format!("leave it out to have a free one chosen; otherwise {NEEDS_OPERATOR}"),
+                ),
+            )
+        };
+        if !private.iter().any(|range| range.contains(&net)) {
+            return refused(
+                "it is not private, and hosts could no longer reach its addresses".to_owned(),
+            );
+        }
+        for node in world.nodes() {
+            let used = node.description.iter().flat_map(|d| &d.host_use);
+            let mut routes = used
+                .flat_map(|used| &used.routes)
+                .filter_map(|route| parse(route));
+            if let Some(route) = routes.find(|route| route.contains(&net) || net.contains(route)) {
+                return refused(format!("{} has a route to {route}", node_name(node)));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,208 @@
+//! Owners and grants: records who owns what a write stores, transfers objects between stacks, and
+//! sets the limits of a stack's deployers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use skep_proto::grants::{Owned, Quota};
+use skep_proto::names::{KUBE_DEFAULT_SPACE, KUBE_LABEL, STACK_LABEL};
+use skep_proto::objects::{Filed, Identified};
+use skep_proto::v1::{
+    Change, FileSpec, Kind, Meta, Object, SetGrant, SetOwner, StackGrant, change, object,
+};
+use skep_proto::{Code, Error, Result};
+
+use super::cluster::founded;
+use super::{Context, Execution, put};
+use crate::resolve;
+use crate::state::service::PRIORITY_MAX;
+use crate::state::{World, check};
+
+/// Maximum stacks with a grant. All of them are part of the cluster object.
+const GRANTS_MAX: usize = 1_000;
+/// Maximum entries of each list in a grant.
+const ENTRIES_MAX: usize = 100;
+
+/// Records the owner of each object that `changes` store. It is the stack of the object's labels if
+/// the object is new, or if the write changes that label; whether the caller may is up to its rights.
+pub(super) fn record(world: &World, changes: &mut [Change]) {
+    fn owner<T: Owned>(before: Option<&Arc<T>>, after: &T) -> String {
+        let kept = before.filter(|before| before.claimed_owner() == after.claimed_owner());
+        let owner = kept.map_or(after.claimed_owner(), |before| before.owner_stack());
+        owner.to_owned()
+    }
+    if !world.knows_owners() {
+        return;
+    }
+    for change in changes {
+        let Some(change::Change::Put(stored)) = &mut change.change else {
+            continue;
+        };
+        let owner = match &stored.object {
+            Some(object::Object::Service(new)) => owner(world.service(new.id()), new),
+            Some(object::Object::Network(new)) => owner(world.network(new.id()), new),
+            Some(object::Object::Secret(new)) => owner(world.secret(new.id()), new),
+            Some(object::Object::Config(new)) => owner(world.config(new.id()), new),
+            _ => continue,
+        };
+        if let Some(meta) = stored.meta_mut() {
+            meta.owner = Some(owner);
+        }
+    }
+}
+
+/// Transfers an object to a stack, or takes it out of its stack.
+pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Execution> {
+    let (world, stack) = (context.world, verb.stack.as_str());
+    let stack = if stack == KUBE_DEFAULT_SPACE {
+        ""
+    } else {
+        stack
+    };
+    if !stack.is_empty() {
+        check::dns_name("stack", stack)?;
+    }
+    let relabel = |labels: &mut BTreeMap<String, String>| {
+        labels.remove(STACK_LABEL);
+        if !stack.is_empty() {
+            labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
+        }
+    };
+    let relabel_file = |spec: &mut FileSpec| relabel(&mut spec.labels);
+    let object: Object = match verb.kind() {
+        Kind::Service => {
+            let mut service =
+                Arc::unwrap_or_clone(resolve::service(world, &verb.reference)?.clone());
+            // A rollback does not undo the transfer.
+            let wordings = [&mut service.wording, &mut service.previous_wording];
+            let wordings = wordings.into_iter().filter_map(Option::as_deref_mut);
+            let specs = service.spec.iter_mut().chain(&mut service.previous_spec);
+            specs.chain(wordings).for_each(|s| relabel(&mut s.labels));
+            service.into()
+        }
+        Kind::Network => {
+            let mut network =
+                Arc::unwrap_or_clone(resolve::network(world, &verb.reference)?.clone());
+            if network.is_ingress() {
+                return Err(Error::precondition(
+                    "the ingress network cannot belong to a stack",
+                ));
+            }
+            network.spec.iter_mut().for_each(|s| relabel(&mut s.labels));
+            network.into()
+        }
+        Kind::Secret => {
+            let mut secret = Arc::unwrap_or_clone(resolve::secret(world, &verb.reference)?.clone());
+            secret.spec.iter_mut().for_each(relabel_file);
+            secret.into()
+        }
+        Kind::Config => {
+            let mut config = Arc::unwrap_or_clone(resolve::config(world, &verb.reference)?.clone());
+            if config.file().labels.contains_key(KUBE_LABEL) {
+                let message = "an object of Kubernetes' API belongs to its namespace";
+                return Err(Error::precondition(message).hint("create it in the other namespace"));
+            }
+            config.spec.iter_mut().for_each(relabel_file);
+            config.into()
+        }
+        Kind::Volume => {
+            let mut volume = Arc::unwrap_or_clone(resolve::volume(world, &verb.reference)?.clone());
+            stack.clone_into(&mut volume.stack);
+            // Keeps the planner from giving it to the stack of a service that mounts it.
+            volume.meta.get_or_insert_with(Meta::default).owner = Some(stack.to_owned());
+            volume.into()
+        }
+        _ => {
+            return Err(Error::invalid("kind", "has no owner")
+                .hint("it can be service, network, secret, config or volume"));
+        }
+    };
+    let id = object.id().to_owned();
+    Ok(context.answer(verb.kind(), &id, vec![put(object)], Vec::new()))
+}
+
+/// Replaces the grant of a stack. Services that exceed it keep running.
+pub(super) fn grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execution> {
+    let grant = verb.grant.as_ref();
+    let grant = grant.ok_or_else(|| Error::invalid("grant", "is missing"))?;
+    validate(grant).map_err(|error| error.on(format!("stack {}", grant.stack)))?;
+    let found = founded(context)?;
+    if verb
+        .replaces
+        .as_ref()
+        .is_some_and(|old| *old != found.grant(&grant.stack))
+    {
+        let message = format!("the grant of stack {} was changed meanwhile", grant.stack);
+        return Err(Error::new(Code::OutOfSequence, message).hint("try again"));
+    }
+    let mut next = Arc::unwrap_or_clone(found.clone());
+    next.grants.retain(|other| other.stack != grant.stack);
+    if *grant != next.grant(&grant.stack) {
+        let at = next.grants.partition_point(|g| g.stack < grant.stack);
+        next.grants.insert(at, grant.clone());
+    }
+    if next.grants.len() > GRANTS_MAX {
+        let message = format!("{GRANTS_MAX} stacks have a grant already");
+        return Err(
+            Error::new(Code::Exhausted, message).hint("remove one: skep stack grant --reset STACK")
+        );
+    }
+    let exceeded = Quota::ALL.into_iter().filter_map(|quota| {
+        let used = context.world.quota_used(&grant.stack, quota);
+        let limit = quota.limit(grant).filter(|limit| used > *limit)?;
+        Some(format!(
+            "stack {} already uses {} of its quota {}={}: its services keep running, but deployers \
+             cannot add to them",
+            grant.stack,
+            quota.format(used),
+            quota.name(),
+            quota.format(limit),
+        ))
+    });
+    let warnings = exceeded.collect();
+    let changes = (next != **found).then(|| put(next)).into_iter().collect();
+    Ok(context.acknowledge(&grant.stack, changes, warnings))
+}
+
+fn validate(grant: &StackGrant) -> Result<()> {
+    check::dns_name("stack", &grant.stack)?;
+    let ranges = grant.ports.as_ref().map_or(&[][..], |list| &list.ranges);
+    let networks = grant.networks.as_ref().map_or(&[][..], |list| &list.names);
+    for (field, entries) in [
+        ("ports", ranges.len()),
+        ("networks", networks.len()),
+        ("prometheus", grant.prometheus.len()),
+    ] {
+        if entries > ENTRIES_MAX {
+            let message = format!("has {entries} entries; at most {ENTRIES_MAX} are allowed");
+            return Err(Error::invalid(field, message));
+        }
+    }
+    for range in ranges {
+        if range.first == 0 || range.first > range.last || u16::try_from(range.last).is_err() {
+            let message = format!("{range} is not a range of ports between 1 and 65535");
+            return Err(Error::invalid("ports", message));
+        }
+    }
+    for name in networks {
+        check::dns_name("networks", name)?;
+    }
+    for url in &grant.prometheus {
+        check::word("prometheus", url)?;
+        if !url.starts_with("http://") && !url.starts_with("https://") {
+            return Err(Error::invalid(
+                "prometheus",
+                "must begin with http:// or https://",
+            ));
+        }
+    }
+    if !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&grant.priority) {
+        let message = format!("must be between -{PRIORITY_MAX} and {PRIORITY_MAX}");
+        return Err(Error::invalid("priority", message));
+    }
+    let mut quotas = Quota::ALL.into_iter();
+    match quotas.find(|quota| quota.limit(grant).is_some_and(|limit| limit < 0)) {
+        Some(quota) => Err(Error::invalid(quota.name(), "is negative")),
+        None => Ok(()),
+    }
+}
