@@ -1,12 +1,14 @@
-//! Asks whether the caller may do something, without doing it.
+//! Asks whether the caller may do something, without doing it, and how much of its quotas a stack uses.
 
+use skep_proto::grants::{Owned, Quota, grant_name};
+use skep_proto::names::{KUBE_DEFAULT_SPACE, STACK_LABEL};
 use skep_proto::v1::check_rights_request::Deed;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CheckRightsRequest, Reach, WriteRequest};
 use skep_proto::{Error, Result};
 
-use super::Client;
+use super::{Client, term};
 
 impl Client {
     /// Returns why the caller's role or scope does not allow a write; `None` if they do.
@@ -39,6 +41,20 @@ impl Client {
             Some(refused) => Err(refused),
             None => Ok(()),
         }
+    }
+
+    /// Returns how much a stack uses of each quota, in the order of [`Quota::ALL`].
+    pub(crate) async fn quotas_used(&self, stack: &str) -> Result<Vec<i64>> {
+        let filter =
+            (stack != KUBE_DEFAULT_SPACE).then(|| term("label", &format!("{STACK_LABEL}={stack}")));
+        let mut services = self.services(filter.into_iter().collect()).await?;
+        services.retain(|service| grant_name(service.owner_stack()) == stack);
+        let nodes = if services.iter().any(|service| service.is_global()) {
+            self.nodes(Vec::new()).await?.len()
+        } else {
+            0
+        };
+        Ok(Quota::ALL.map(|quota| quota.total(&services, nodes)).into())
     }
 
     async fn refused(&self, deed: Deed, begins: bool) -> Result<Option<Error>> {

@@ -1,10 +1,12 @@
 //! `skep stack …`: a compose file's services, secrets and configs as one.
 
+mod adopt;
 mod apply;
 mod check;
 mod config;
 mod deploy;
 mod diff;
+mod grant;
 mod logs;
 mod ls;
 mod present;
@@ -28,6 +30,8 @@ pub enum Command {
     Services(services::Args),
     Logs(logs::Args),
     Rm(rm::Args),
+    Grant(Box<grant::Args>),
+    Adopt(adopt::Args),
 }
 
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -39,6 +43,8 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
         Command::Ps(args) => ps::run(args, ui, session).await,
         Command::Services(args) => services::run(args, ui, session).await,
         Command::Logs(args) => Box::pin(logs::run(args, ui, session)).await,
+        Command::Grant(args) => Box::pin(grant::run(*args, ui, session)).await,
+        Command::Adopt(args) => adopt::run(args, ui, session).await,
         Command::Rm(args) => Box::pin(rm::run(args, ui, session)).await,
     }
 }
