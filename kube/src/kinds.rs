@@ -115,6 +115,12 @@ pub const KINDS: &[Kind] = &[
     kind(
         "",
         "v1",
+        ["resourcequotas", "resourcequota", "ResourceQuota"],
+        &["quota"],
+    ),
+    kind(
+        "",
+        "v1",
         ["serviceaccounts", "serviceaccount", "ServiceAccount"],
         &["sa"],
     ),

@@ -26,6 +26,7 @@ use skep_proto::{Error, Result};
 use file::File;
 pub(crate) use kube::claim;
 use remarks::Remarks;
+pub(crate) use units::quantity;
 
 /// Result of an import.
 #[derive(Debug, Clone, Default)]
@@ -63,7 +64,7 @@ pub fn import(system: System, text: &str) -> Result<Imported> {
 
 /// Converts objects of Kubernetes' API that were read already.
 pub fn kube_objects(objects: Vec<serde_json::Value>) -> Result<Imported> {
-    kube::of(objects)
+    kube::for_api(objects)
 }
 
 #[cfg(test)]

@@ -180,7 +180,10 @@ pub(super) fn failure(error: Error, about: &Target) -> Failure {
         Code::Exists => Failure::exists(about.kind, name),
         Code::OutOfSequence => Failure::conflict(about.kind, name),
         Code::Invalid | Code::Ambiguous | Code::Precondition | Code::Unsupported => {
-            Failure::invalid(about.kind, name, &error.field, &why)
+            // Without a field, older versions of kubectl print no reason at all.
+            let mut places = [&error.field, &error.object].into_iter();
+            let place = places.find(|place| !place.is_empty());
+            Failure::invalid(about.kind, name, place.map_or("", String::as_str), &why)
         }
         _ => general(&error),
     }

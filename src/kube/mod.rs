@@ -22,6 +22,7 @@ mod merge;
 mod names;
 mod path;
 mod ports;
+mod quota;
 mod request;
 mod review;
 mod room;

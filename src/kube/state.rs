@@ -11,7 +11,7 @@ use skep_proto::{Code, Result};
 
 use super::claims::{CLAIM, TEMPLATE, Volumes};
 use super::kept::{self, Kept};
-use super::names;
+use super::{names, quota};
 use crate::client::{Client, term};
 
 /// Maximum services whose tasks are asked for by their ids; for more, all tasks are read.
@@ -39,6 +39,8 @@ pub(super) struct State {
     pub ingress: String,
     /// Resource use of nodes and tasks.
     pub load: LoadResponse,
+    /// Grants of the namespaces that have a ResourceQuota.
+    pub grants: BTreeMap<String, quota::Usage>,
 }
 
 /// Objects that are needed for a kind of Kubernetes' API.
@@ -226,6 +228,16 @@ impl State {
         }
         if needs.kept {
             state.kept = state.kept_for(client, kind, space, name).await?;
+        }
+        if kind == quota::KIND && !state.kept.is_empty() {
+            let cluster = client.cluster().await?;
+            for kept in &state.kept {
+                let space = skep_kube::text(&kept.record.object, "/metadata/namespace");
+                let used = Box::pin(client.quotas_used(space)).await?;
+                state
+                    .grants
+                    .insert(space.to_owned(), (cluster.grant(space), used));
+            }
         }
         Ok(state)
     }

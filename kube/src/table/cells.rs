@@ -368,3 +368,23 @@ pub(super) fn ingress_ports(ingress: &Value) -> &'static str {
         _ => "80, 443",
     }
 }
+
+/// Lists what is used of the quotas on limits, or of all others: `pods: 2/10`.
+pub(super) fn quotas(object: &Value, of_limits: bool) -> String {
+    let hard = object.pointer("/status/hard").and_then(Value::as_object);
+    let selected = hard
+        .into_iter()
+        .flatten()
+        .filter(|(key, _)| key.starts_with("limits.") == of_limits);
+    let cells = selected.map(|(key, limit)| {
+        let used = object
+            .pointer("/status/used")
+            .and_then(|used| used.get(key)?.as_str());
+        format!(
+            "{key}: {}/{}",
+            used.unwrap_or("0"),
+            limit.as_str().unwrap_or_default()
+        )
+    });
+    cells.collect::<Vec<_>>().join(", ")
+}

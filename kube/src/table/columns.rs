@@ -243,6 +243,15 @@ const ALL: &[(&str, &[Column])] = &[
         ],
     ),
     (
+        "ResourceQuota",
+        &[
+            NAME,
+            column("Request", |o, _| json!(quotas(o, false))),
+            column("Limit", |o, _| json!(quotas(o, true))),
+            AGE,
+        ],
+    ),
+    (
         "PodDisruptionBudget",
         &[
             NAME,

@@ -7,7 +7,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use skep_proto::{Error, Result};
 
+use super::claim;
 use super::types::Data;
+use crate::import::units;
+
+/// Maximum length of the name of a secret or config, with its stack's.
+const FILE_NAME_LEN_MAX: usize = 64;
+/// Number of hex digits that make such a name unique.
+const HASH_LEN: usize = 12;
 
 /// Contents of a ConfigMap or Secret, by key.
 pub type Contents = BTreeMap<String, Vec<u8>>;
@@ -80,9 +87,55 @@ impl Shelf {
     }
 }
 
+/// Returns a name for the file of one key that no other key in the namespace gets, or `None` if
+/// `OBJECT-KEY` is such a name. `db` with `admin-password` and `db-admin` with `password` both get a
+/// hash, so that neither inherits the file that earlier versions shared between them.
+pub fn unique_name(space: &str, object: &str, key: &str) -> Option<String> {
+    let plain = format!("{object}-{key}");
+    // Names of secrets and configs ignore case.
+    if plain.matches('-').count() == 1 && units::name(&plain) == plain.to_ascii_lowercase() {
+        return None;
+    }
+    let hashed = claim::hashed(&plain, &[object, key]);
+    let (stem, hash) = hashed.split_once('.')?;
+    let room = FILE_NAME_LEN_MAX.checked_sub(space.len() + HASH_LEN + "_.".len())?;
+    let stem = stem.get(..room).unwrap_or(stem);
+    Some(format!("{stem}.{}", hash.get(..HASH_LEN)?))
+}
+
 fn decoded(who: &str, key: &str, value: &str) -> Result<Vec<u8>> {
     let value: String = value.split_whitespace().collect();
     STANDARD
         .decode(value)
         .map_err(|e| Error::invalid(who, format!("data.{key} is no base64: {e}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_keys_share_a_file() {
+        let long = "x".repeat(60);
+        let objects = ["db", "db-admin", "db.admin", &long];
+        let keys = [
+            "password",
+            "Password",
+            "admin-password",
+            "admin.password",
+            "admin--password",
+            &long,
+        ];
+        let mut names = BTreeSet::new();
+        for (object, key) in objects.iter().flat_map(|o| keys.map(|k| (o, k))) {
+            let name =
+                unique_name("a-long-namespace", object, key).unwrap_or(format!("{object}-{key}"));
+            assert!(
+                "a-long-namespace_".len() + name.len() <= FILE_NAME_LEN_MAX,
+                "{name}"
+            );
+            assert!(names.insert(name.to_lowercase()), "{object} {key}");
+        }
+        assert!(names.contains("db-password") && !names.contains("db-admin-password"));
+    }
 }

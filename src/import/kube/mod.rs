@@ -69,6 +69,8 @@ struct Import {
     remarks: Remarks,
     objects: read::Objects,
     shelf: Shelf,
+    /// Whether the stack has other parts, whose names this import cannot see.
+    is_partial: bool,
     /// Namespace of the objects; `None` if they have several.
     space: Option<String>,
     /// Volumes of claims, by namespace.
@@ -101,12 +103,19 @@ pub fn import(text: &str) -> Result<Imported> {
             Error::invalid(who, format!("its selector {why}"))
         })?;
     }
-    of(objects)
+    convert(Import::default(), objects)
 }
 
-/// Converts objects to a stack.
-pub fn of(mut objects: Vec<Value>) -> Result<Imported> {
-    let mut import = Import::default();
+/// Converts one workload, with the objects around it, to a part of its namespace's stack.
+pub fn for_api(objects: Vec<Value>) -> Result<Imported> {
+    let import = Import {
+        is_partial: true,
+        ..Import::default()
+    };
+    convert(import, objects)
+}
+
+fn convert(mut import: Import, mut objects: Vec<Value>) -> Result<Imported> {
     import.name(&objects);
     import.bind_templates(&objects);
     // Imports data first, then workloads, then the objects that refer to both.

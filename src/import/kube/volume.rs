@@ -7,7 +7,7 @@ use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL, KUBE_DEFAULT_SPACE};
 use skep_proto::{Error, Result};
 
 use super::claim::{self, Bindings, Owner};
-use super::data::Kind;
+use super::data::{self, Kind};
 use super::pod::Common;
 use super::types::{Container, Item, PodSpec, Projection, Volume, VolumeMount};
 use super::{Import, word};
@@ -394,7 +394,7 @@ impl Import {
             };
             let length = target.len() + data.len() / MOUNTED_PER_BYTE;
             common.allowance.take(length)?;
-            let source = self.keep(kind, &format!("{name}-{}", item.key), data);
+            let source = self.keep(kind, name, &item.key, data);
             let bits = item.mode.or(*of.default_mode).or(mode);
             let reference = Reference {
                 source,
@@ -411,26 +411,33 @@ impl Import {
     }
 
     /// Adds a config or secret to the stack file, and returns its key there.
-    fn keep(&mut self, kind: Kind, name: &str, data: &[u8]) -> String {
+    fn keep(&mut self, kind: Kind, object: &str, key: &str, data: &[u8]) -> String {
         let (contents, word) = match kind {
             Kind::Config => (&mut self.file.configs, "config"),
             Kind::Secret => (&mut self.file.secrets, "secret"),
         };
-        match std::str::from_utf8(data) {
-            Ok("") => {
-                let name = File::keep(contents, name, Some("\n"));
-                let text = "holds an empty line, for it cannot hold nothing";
-                self.remarks.say(&format!("{word} {name}"), text);
+        let text = std::str::from_utf8(data).ok();
+        let stored = text.map(|text| if text.is_empty() { "\n" } else { text });
+        let unique = data::unique_name(self.space.as_deref().unwrap_or_default(), object, key);
+        // Operators create the files that are no text themselves, by their plain names.
+        let name = match (unique.filter(|_| self.is_partial), stored) {
+            (Some(name), Some(stored)) => {
+                let content = file::Content {
+                    content: stored.into(),
+                    external: false,
+                };
+                contents.insert(name.clone(), content);
                 name
             }
-            Ok(text) => File::keep(contents, name, Some(text)),
-            Err(_) => {
-                let name = File::keep(contents, name, None);
-                let text = format!("is no text: make it by skep {word} create {name} FILE");
-                self.remarks.say(&format!("{word} {name}"), text);
-                name
-            }
-        }
+            _ => File::keep(contents, &format!("{object}-{key}"), stored),
+        };
+        let remark = match text {
+            Some("") => "holds an empty line, for it cannot hold nothing".to_owned(),
+            Some(_) => return name,
+            None => format!("is no text: make it by skep {word} create {name} FILE"),
+        };
+        self.remarks.say(&format!("{word} {name}"), remark);
+        name
     }
 }
 

@@ -19,8 +19,8 @@ use super::super::convert::{ConvertedWorkload, Surrounded, convert, written};
 use super::super::kept::{self, EFFECTIVE, Kept};
 use super::super::merge::merged;
 use super::super::router::Router;
-use super::super::state;
 use super::super::view::Workload;
+use super::super::{quota, state};
 use super::{Changed, Draft, claim, workload};
 use crate::client::Client;
 
@@ -223,6 +223,9 @@ pub(super) async fn follow(
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     let kind = old.or(new).map_or("", |object| text(object, "/kind"));
+    if kind == quota::KIND {
+        warnings.extend(Box::pin(quota::follow(client, space, old, new, is_dry)).await?);
+    }
     if !EFFECTIVE.contains(&kind) {
         return Ok(());
     }
@@ -273,12 +276,16 @@ pub(super) async fn follow(
             continue;
         }
         let mut service = service;
-        if !is_dry && workload::prepare(client, &before, &after).await? {
+        let mut present = service.spec.clone().unwrap_or_default();
+        if !is_dry && workload::prepare(client, &before, &after, &mut present).await? {
             // It follows its files, and so has a new version.
             service = client.service(service.id()).await?;
         }
         let now = service.spec.clone().unwrap_or_default();
         let mut spec = merged(&now, &before.spec, &after.spec)?;
+        if !is_dry {
+            workload::rename_files(&mut spec, &after.spec);
+        }
         mounts::keep(&mut spec, &own, &service);
         workload::keep_count(&mut spec, &after, &service);
         if spec != now {

@@ -17,7 +17,7 @@ use super::super::convert::written;
 use super::super::request::{Call, Target, supported};
 use super::super::router::Router;
 use super::super::view::Workload;
-use super::super::{kept, names, state};
+use super::super::{kept, names, quota, state};
 use super::draft::is_outdated;
 use super::{Current, Source, around, claim, find, is_derived, workload};
 use crate::client::{Client, term};
@@ -192,6 +192,14 @@ async fn namespace(
     let own = kept::one(client, "Namespace", "", space).await;
     objects.extend(own.map_err(fail)?);
     for object in objects {
+        let old = &object.record.object;
+        if text(old, "/kind") == quota::KIND {
+            match Box::pin(quota::follow(client, space, Some(old), None, false)).await {
+                // A deployer does not get rid of its quota this way.
+                Err(error) if error.code() == Code::Permission => continue,
+                done => drop(done.map_err(fail)?),
+            }
+        }
         kept::remove(client, &object).await.map_err(fail)?;
     }
     let label = format!("{STACK_LABEL}={space}");

@@ -1,6 +1,6 @@
 //! Writes workloads: the service and the object in its label change in one commit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -8,12 +8,13 @@ use skep_kube::failure::Failure;
 use skep_kube::selector::Labels;
 use skep_kube::text;
 use skep_proto::error::TEXT_BYTES_MAX;
+use skep_proto::grants::{Owned, grant_name, labelled_stack};
 use skep_proto::image::name_tag;
 use skep_proto::objects::{Filed, Identified};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    CreateFile, CreateNetwork, CreateService, Kind, RemoveFile, ResolveImageRequest, Service,
-    ServiceSpec, TaskSpec, UpdateFile, UpdateService, VolumeKind, object,
+    CreateFile, CreateNetwork, CreateService, Kind, NetworkSpec, RemoveFile, ResolveImageRequest,
+    Service, ServiceSpec, TaskSpec, UpdateFile, UpdateService, VolumeKind, object,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -143,7 +144,11 @@ pub(super) async fn store(
         }
     }
     let mut now = now.cloned();
-    if !draft.is_dry && prepare(client, &before, &after).await.map_err(fail)? {
+    if !draft.is_dry
+        && prepare(client, &before, &after, &mut spec)
+            .await
+            .map_err(fail)?
+    {
         // The service follows its files, and so has a new version.
         now = match now {
             Some(now) => Some(client.service(now.id()).await.map_err(fail)?),
@@ -318,14 +323,16 @@ async fn pin(
     None
 }
 
-/// Creates the networks and files that a workload needs.
+/// Creates the networks and files that a workload needs, and points `spec` to the latter.
 ///
 /// Returns whether a file changed, and with it the services that use it.
 pub(super) async fn prepare(
     client: &Arc<Client>,
     before: &ConvertedWorkload,
     after: &ConvertedWorkload,
+    spec: &mut ServiceSpec,
 ) -> Result<bool> {
+    let renamed = rename_files(spec, &after.spec);
     let mut has_changed = false;
     for network in &after.networks {
         let verb = CreateNetwork {
@@ -339,16 +346,67 @@ pub(super) async fn prepare(
             continue;
         }
         match client.write(Verb::CreateNetwork(verb)).await {
-            Err(error) if error.code() == Code::Exists => {}
+            Err(error) if error.code() == Code::Exists => check_owner(client, network).await?,
             done => drop(done?),
         }
     }
     for file in &after.files {
-        if !before.files.iter().any(|other| is_same(other, file)) {
+        if renamed.contains(&file.spec.name)
+            || !before.files.iter().any(|other| is_same(other, file))
+        {
             has_changed |= put(client, file).await?;
         }
     }
     Ok(has_changed)
+}
+
+/// Refuses a namespace's network if another stack owns it, and so decides which names resolve there.
+async fn check_owner(client: &Client, wanted: &NetworkSpec) -> Result<()> {
+    let found = client.network(&wanted.name).await?;
+    let (name, owner, stack) = (
+        found.name(),
+        found.owner_stack(),
+        labelled_stack(&wanted.labels),
+    );
+    if owner.is_empty() || grant_name(owner) == grant_name(stack) {
+        return Ok(());
+    }
+    Err(Error::precondition(format!("belongs to the stack {owner}"))
+        .on(format!("network {name}"))
+        .hint(format!(
+            "remove it, or transfer it: skep stack adopt {} network {name}",
+            grant_name(stack)
+        )))
+}
+
+/// Replaces the ambiguous names that earlier versions gave to the files of keys by those in `wanted`,
+/// which end with a hash. Returns the new names.
+pub(super) fn rename_files(spec: &mut ServiceSpec, wanted: &ServiceSpec) -> BTreeSet<String> {
+    let files = wanted
+        .containers()
+        .flat_map(|c| c.secrets.iter().chain(&c.configs));
+    let mut by_target: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for file in files {
+        by_target.entry(&file.target).or_default().push(&file.name);
+    }
+    let mut renamed = BTreeSet::new();
+    for container in spec.task.iter_mut().flat_map(TaskSpec::containers_mut) {
+        for file in container.secrets.iter_mut().chain(&mut container.configs) {
+            let names = by_target
+                .get(file.target.as_str())
+                .map_or(&[][..], Vec::as_slice);
+            let is_successor = |name: &&&str| {
+                name.split_once('.')
+                    .is_some_and(|(stem, _)| file.name.starts_with(stem))
+            };
+            let is_outdated = !file.name.contains('.') && !names.contains(&file.name.as_str());
+            if let Some(name) = names.iter().find(is_successor).filter(|_| is_outdated) {
+                (file.id, file.name) = (String::new(), (*name).to_owned());
+                renamed.insert(file.name.clone());
+            }
+        }
+    }
+    renamed
 }
 
 fn is_same(one: &FileOf, other: &FileOf) -> bool {
@@ -414,6 +472,33 @@ mod tests {
     use super::super::super::kept::Record;
     use super::super::super::request::Target;
     use super::*;
+
+    #[test]
+    fn files_of_earlier_versions_get_their_unique_names() {
+        let with = |names: [&str; 2]| {
+            let mut spec = ServiceSpec::default();
+            let container = spec
+                .task
+                .get_or_insert_default()
+                .container
+                .get_or_insert_default();
+            for (name, target) in names.into_iter().zip(["/a", "/b"]) {
+                container.secrets.push(skep_proto::v1::FileReference {
+                    name: name.to_owned(),
+                    target: target.to_owned(),
+                    ..Default::default()
+                });
+            }
+            spec
+        };
+        let mut spec = with(["shop_db-admin-password", "by-hand"]);
+        let renamed = rename_files(
+            &mut spec,
+            &with(["shop_db-admin-password.0a", "shop_tls-crt.1b"]),
+        );
+        assert_eq!(spec, with(["shop_db-admin-password.0a", "by-hand"]));
+        assert_eq!(renamed.len(), 1);
+    }
 
     #[test]
     fn an_object_that_its_label_cannot_hold_is_refused_before_its_conversion() {

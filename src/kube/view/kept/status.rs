@@ -10,6 +10,7 @@ use skep_proto::bases::{cpu_base, memory_base};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Load, LoadPoint, TaskSpec};
 
+use super::super::super::quota;
 use super::super::super::state::State;
 use super::super::object;
 use super::super::selection::Selection;
@@ -31,6 +32,10 @@ pub(super) fn fill(kind: &str, objects: &mut [Value], state: &State) {
     let status: fn(&Value, &Around<'_>) -> Value = match kind {
         "HorizontalPodAutoscaler" => scaler,
         "PodDisruptionBudget" => budget,
+        quota::KIND => |object, around| {
+            let usage = around.state.grants.get(text(object, "/metadata/namespace"));
+            usage.map_or_else(|| json!({}), |usage| quota::status(object, usage))
+        },
         _ => return,
     };
     let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::of).collect();
