@@ -1,6 +1,7 @@
 //! Contexts with roles: a viewer and a deployer with `skep`, Docker's own client and `kubectl`,
 //! revocation, and what `skep audit` tells of it.
 
+mod confined;
 mod kubectl;
 
 use std::path::Path;
@@ -147,6 +148,7 @@ fn people_do_what_their_role_allows_until_it_is_revoked() {
 
     an_administrator_builds_on_the_manager(&people);
     let kubectl = kubectl::roles_hold(&people);
+    confined::deployers_are_confined(&people);
 
     // Revoked through the other manager, a context is refused at once, and what it follows ends.
     let mut events = people.command("ann", &["events"]);

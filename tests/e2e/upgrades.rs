@@ -2,14 +2,14 @@
 //! nothing is lost, all managers have the same state, and named volumes are adopted.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use skep::backup::Identity;
 use skep_proto::LEVEL;
 
-use crate::lab::{Lab, Said, skep_binary};
+use crate::lab::{IMAGE, Lab, Said, skep_binary};
 use crate::view::{CONVERGE, Container, PATIENT};
 use crate::wait::eventually;
 
@@ -365,4 +365,72 @@ fn a_swarm_is_upgraded_host_by_host_under_load_and_goes_back() {
     restart(&lab, &[2], new);
     lab.until_node(2, 2, "Status", "Ready");
     assert!(all_agree(&lab).contains("after"));
+}
+
+#[test]
+fn deployers_keep_their_stacks_through_an_upgrade() {
+    let Some(older) = older() else { return };
+    let Some(lab) = Lab::engines(1) else { return };
+    restart(&lab, &[1], &older);
+    lab.form(1);
+    let folder = tempfile::tempdir().unwrap();
+    let with_contexts = |mut command: Command| {
+        command.env("SKEP_CONFIG_DIR", folder.path());
+        Said::of(command)
+    };
+    let deployer = |line: &str| {
+        let mut command = Command::new(skep_binary());
+        command.args(["--context", "ci"]).args(line.split(' '));
+        with_contexts(command)
+    };
+    let create = [
+        "context", "create", "ci", "--role", "deployer", "--stack", "shop",
+    ];
+    with_contexts(lab.skep_command(1, &create)).expect_ok("a deployer");
+    let label = "--label com.docker.stack.namespace";
+    let flags = "--update-monitor 1ms --priority 5";
+    deployer(&format!(
+        "service create --name shop_web {label}=shop {flags} {IMAGE}"
+    ))
+    .expect_ok("the older rules");
+    lab.ok(
+        1,
+        &[
+            "service",
+            "create",
+            "--detach",
+            "--replicas=0",
+            "--name",
+            "other",
+            IMAGE,
+        ],
+    );
+    let before = lab.until_containers(&[1], "shop_web", 1);
+
+    restart(&lab, &[1], skep_binary());
+    eventually(
+        CONVERGE,
+        "the level rises, and the host reports its routes",
+        || {
+            let gateway = lab.gateway();
+            let (subnet, _) = gateway.rsplit_once('.').unwrap();
+            let said = deployer(&format!(
+                "network create {label}=shop --subnet {subnet}.240/28 shop_net"
+            ));
+            if said.code == 0 {
+                deployer("network rm shop_net").expect_ok("its own network");
+            }
+            said.err
+                .contains("has a route to")
+                .then_some(())
+                .ok_or(said.to_string())
+        },
+    );
+    deployer("service update --label-add a=b shop_web").expect_ok("it keeps its priority");
+    deployer("service update --priority 6 shop_web").expect_refusal(1, &["skep stack grant shop"]);
+    deployer("service rm other").expect_refusal(1, &["not in the scope"]);
+    assert_eq!(
+        lab.until_containers(&[1], "shop_web", 1)[0].id,
+        before[0].id
+    );
 }

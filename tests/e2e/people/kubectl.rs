@@ -19,7 +19,9 @@ impl Kubectl {
         let (certs, config) = (path(&home), path(&home.join("config")));
         let server = format!("{}:{PORT}", people.lab.ip(1));
         let write = ["swarm", "kubeconfig", "--server", &server, "--certs"];
-        people.lab.ok(1, &[&write[..], &[&certs, &config]].concat());
+        if !Path::new(&config).exists() {
+            people.lab.ok(1, &[&write[..], &[&certs, &config]].concat());
+        }
         Self {
             program: debian("kubernetes-client").join("usr/bin/kubectl"),
             home,
@@ -37,7 +39,7 @@ impl Kubectl {
     }
 
     #[track_caller]
-    fn ok(&self, args: &[&str]) -> String {
+    pub fn ok(&self, args: &[&str]) -> String {
         let said = self.run(args);
         said.expect_ok(&args.join(" "));
         said.out.trim_end().to_owned()
