@@ -132,19 +132,9 @@ impl ControlService {
 
     /// Authorizes a call of `method`, which the command `action` makes. Every method begins with it.
     fn call<T>(&self, request: &Request<T>, method: &str, action: &'static str) -> Result<Call> {
-        self.call_for(request, method, action, "")
-    }
-
-    fn call_for<T>(
-        &self,
-        request: &Request<T>,
-        method: &str,
-        action: &'static str,
-        object: &str,
-    ) -> Result<Call> {
         let path = format!("/skep.v1.Control/{method}");
         Call::of(&self.world(), request, &path, action)
-            .map_err(|error| self.refused(&Origin::of(request), action, object, error))
+            .map_err(|error| self.refused(&Origin::of(request), action, "", error))
     }
 
     /// Authorizes a write. A refusal names the role that this very write needs.
