@@ -20,13 +20,17 @@ use skep_proto::template::{self, Contents, Facts};
 use skep_proto::token::JoinToken;
 use skep_proto::unlock::UnlockKey;
 use skep_worker::fuzzing::{checksummed, dns, image, unpack};
+use skep_compose::{Files, Options};
+use skep_docker as docker;
+use skep_kube::api as kube;
+use skep_compose::parse;
+use skep_compose as stack;
+use skep_compose::text;
 
 use crate::backup::{Header, Identity, Recipient};
 use crate::cli::service::reach::cp::archive::Target;
 use crate::format::{Column, Listing, Template};
 use crate::import::{System, import};
-use crate::stack::{Files, Options};
-use crate::{docker, kube, parse, stack, text};
 
 /// Decoder with its name, which is also the name of its seeds' folder.
 pub type Decoder = (&'static str, fn(&[u8]));

@@ -10,9 +10,10 @@
 mod expired;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use futures_util::future::BoxFuture;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
 use skep_manager::control::execute;
@@ -62,7 +63,7 @@ impl Single {
 
     fn commit(&self, request: &WriteRequest) -> Result<WriteResponse> {
         use prost::Message;
-        let mut held = self.world.lock().unwrap();
+        let mut held = self.world.lock();
         if let Some(outcome) = held.outcome(&request.request_id) {
             return Ok(WriteResponse::decode(outcome.response.as_slice()).unwrap());
         }
@@ -101,7 +102,7 @@ impl Single {
 
 impl Follow for Single {
     fn world(&self) -> Arc<World> {
-        self.world.lock().unwrap().clone()
+        self.world.lock().clone()
     }
 
     fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {

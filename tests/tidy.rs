@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 const LINES_MAX: usize = 600;
 
 /// Pure modules: they get all input as arguments and do no I/O.
-const PURE: &[&str] = &["core/src/", "kube/src/"];
+const PURE: &[&str] = &["manager/core/src/", "kube/src/"];
 
 /// Names that pure modules must not use.
 const IMPURE: &[&str] = &[
@@ -59,7 +59,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ("manager/", &["skep_worker"]),
     ("worker/", &["skep_core", "skep_manager"]),
     (
-        "core/src/state/",
+        "manager/core/src/state/",
         &[
             "crate::planner",
             "crate::verbs",
@@ -68,7 +68,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "core/src/planner/",
+        "manager/core/src/planner/",
         &["crate::verbs", "crate::read", "crate::dry_run"],
     ),
     ("src/cli/", &["skep_core", "skep_manager", "skep_worker"]),
@@ -103,7 +103,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
 /// Folders whose subfolders are modules, each of which must be on the map in `ARCHITECTURE.md`.
 const FLOORS: &[&str] = &[
     "src",
-    "core/src",
+    "manager/core/src",
     "manager/src",
     "worker/src",
     "proto/src",
@@ -212,7 +212,7 @@ fn pure_rooms_reach_out_for_nothing() {
 #[test]
 fn pure_code_has_the_lints_denied() {
     let denied = "#![deny(clippy::disallowed_methods, clippy::disallowed_types)]";
-    assert!(read("core/src/lib.rs").contains(denied), "{denied}");
+    assert!(read("manager/core/src/lib.rs").contains(denied), "{denied}");
 }
 
 #[test]
@@ -350,10 +350,10 @@ fn every_module_is_declared() {
         let folder = file.parent().unwrap();
         let top = [
             "tests",
-            "core/tests",
+            "manager/core/tests",
             "worker/tests",
             "proto/tests",
-            "simulator/tests",
+            "tests/simulator/tests",
         ]
         .iter()
         .any(|tests| folder == Path::new(tests));

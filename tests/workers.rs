@@ -7,9 +7,10 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use skep_manager::control::execute;
@@ -43,7 +44,7 @@ impl Single {
             changes,
             outcomes: Vec::new(),
         };
-        let mut held = self.world.lock().unwrap();
+        let mut held = self.world.lock();
         let mut world = World::clone(&held);
         let applied = world.apply(&transaction);
         *held = Arc::new(world);
@@ -82,7 +83,7 @@ impl Single {
 
 impl Follow for Single {
     fn world(&self) -> Arc<World> {
-        self.world.lock().unwrap().clone()
+        self.world.lock().clone()
     }
 
     fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {

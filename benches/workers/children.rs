@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 use skep_proto::objects::Identified;
@@ -150,7 +151,7 @@ impl Child {
                     .split_whitespace()
                     .filter_map(|word| word.split_once('='));
                 let now = words.map(|(name, n)| (name.to_owned(), n.parse().unwrap()));
-                *heard.lock().unwrap() = now.collect();
+                *heard.lock() = now.collect();
             }
         });
         let pid = process.id();
@@ -163,19 +164,18 @@ impl Child {
 
     /// Returns the values that the process reported last, by name.
     pub fn said(&self) -> BTreeMap<String, u64> {
-        self.said.lock().unwrap().clone()
+        self.said.lock().clone()
     }
 
     /// Returns the last reported value called `what`; 0 if there is none.
     pub fn get(&self, what: &str) -> u64 {
-        self.said.lock().unwrap().get(what).copied().unwrap_or(0)
+        self.said.lock().get(what).copied().unwrap_or(0)
     }
 
     /// Signals the process to start its workers.
     pub fn go(&self) {
         self.process
             .lock()
-            .unwrap()
             .stdin
             .as_mut()
             .unwrap()
@@ -218,7 +218,7 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        let process = self.process.get_mut().unwrap();
+        let process = self.process.get_mut();
         let _ = process.kill();
         let _ = process.wait();
     }
@@ -342,17 +342,17 @@ pub async fn be_workers(file: &Path) {
             starts.spawn(async move { start_worker(&folder, at, credentials, addrs).await });
             if starts.len() >= STARTS {
                 let worker = starts.join_next().await.unwrap().unwrap();
-                workers.lock().unwrap().push(worker);
+                workers.lock().push(worker);
             }
         }
         while let Some(worker) = starts.join_next().await {
-            workers.lock().unwrap().push(worker.unwrap());
+            workers.lock().push(worker.unwrap());
         }
     });
     let look = Duration::from_millis(members_count.div_ceil(50) as u64).clamp(LOOK / 10, LOOK);
     loop {
         tokio::time::sleep(look).await;
-        let states: Vec<_> = started.lock().unwrap().iter().map(Worker::status).collect();
+        let states: Vec<_> = started.lock().iter().map(Worker::status).collect();
         let connected = |s: &&skep_worker::WorkerStatus| s.connected_to.is_some();
         let term = states
             .iter()

@@ -36,7 +36,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use skep::client::{Bundle, Contexts};
+use skep_client::{Bundle, Contexts};
 use skep_proto::transport::PeerRole;
 
 use children::{Child, Usage};

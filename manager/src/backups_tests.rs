@@ -1,7 +1,6 @@
 //! Tests of the leader's part in scheduled backups, on a state in memory.
 
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use skep_proto::v1::*;
 use tokio::sync::{broadcast, watch};
 
@@ -17,7 +16,7 @@ struct Swarm {
 
 impl Follow for Swarm {
     fn world(&self) -> Arc<World> {
-        Arc::new(self.world.lock().unwrap().clone())
+        Arc::new(self.world.lock().clone())
     }
 
     fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
@@ -35,7 +34,7 @@ impl Follow for Swarm {
 
 impl Write for Swarm {
     fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
-        let mut world = self.world.lock().unwrap();
+        let mut world = self.world.lock();
         let executed = control::execute(&world, &request, now_ns(), Seed(1));
         let answer = executed.map(|execution| {
             let applied = world.apply(&Transaction {
@@ -62,8 +61,8 @@ impl Destination for Disk {
         Box::pin(async move {
             let parts: Vec<_> = backup.content.collect().await;
             assert!(parts.iter().all(Result::is_ok) && !parts.is_empty());
-            self.written.lock().unwrap().push(backup.name);
-            let next = self.results.lock().unwrap().pop();
+            self.written.lock().push(backup.name);
+            let next = self.results.lock().pop();
             match next {
                 Some(result) => result,
                 None => std::future::pending().await,
@@ -144,13 +143,13 @@ fn status(swarm: &Swarm) -> BackupStatus {
 async fn whoever_leads_writes_the_backup_that_is_owed_and_records_it() {
     let (swarm, disk, stop) = start(vec![Ok(42)]);
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert_eq!(disk.written.lock().unwrap().len(), 0, "another leads");
+    assert_eq!(disk.written.lock().len(), 0, "another leads");
     swarm.leadership.send_replace(led(2, true));
     until("recorded", || status(&swarm).last.is_some()).await;
     let recorded = status(&swarm);
     let last = recorded.last.unwrap();
     assert_eq!((last.bytes, last.host.as_str()), (42, "n1"));
-    assert_eq!(last.name, disk.written.lock().unwrap()[0]);
+    assert_eq!(last.name, disk.written.lock()[0]);
     assert!(recorded.due_at_ns > now_ns());
     stop.cancel();
 }
@@ -175,13 +174,13 @@ async fn a_failure_is_recorded_with_its_reason() {
 async fn a_backup_ends_with_the_leadership_and_the_next_leader_begins_anew() {
     let (swarm, disk, stop) = start(Vec::new());
     swarm.leadership.send_replace(led(2, true));
-    until("begun", || disk.written.lock().unwrap().len() == 1).await;
+    until("begun", || disk.written.lock().len() == 1).await;
     swarm.leadership.send_replace(led(3, false));
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert_eq!(status(&swarm).due_at_ns, 1);
-    disk.results.lock().unwrap().push(Ok(7));
+    disk.results.lock().push(Ok(7));
     swarm.leadership.send_replace(led(4, true));
     until("recorded", || status(&swarm).last.is_some()).await;
-    assert_eq!(disk.written.lock().unwrap().len(), 2);
+    assert_eq!(disk.written.lock().len(), 2);
     stop.cancel();
 }

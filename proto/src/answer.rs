@@ -3,10 +3,11 @@
 //! as long as it is open.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_stream::Stream;
@@ -41,7 +42,7 @@ impl<T> Writer<T> {
             && let Some(waiting) = self.waiting.upgrade()
         {
             tracing::debug!(pause = ?self.pause_max, "a caller stopped reading: ending its answer");
-            let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = waiting.lock();
             waiting.close();
             while waiting.try_recv().is_ok() {}
         }
@@ -67,7 +68,7 @@ impl<T> Stream for Answer<T> {
     type Item = T;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.lock();
         waiting.poll_recv(context)
     }
 }

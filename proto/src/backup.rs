@@ -3,7 +3,7 @@
 //!
 //! Encryption and protection against changes are up to whoever stores the backup.
 //!
-//! The number of the format is the level of the state in it (`core/src/level`), so that an older
+//! The number of the format is the level of the state in it (`manager/core/src/level`), so that an older
 //! version refuses a backup of which it would lose a part.
 
 use prost::Message;

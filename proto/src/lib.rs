@@ -42,7 +42,7 @@ pub mod v1 {
 /// Descriptors of the messages, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/skep.bin"));
 
-/// Newest level of the replicated state that this version knows (`core/src/level` has the fields and
+/// Newest level of the replicated state that this version knows (`manager/core/src/level` has the fields and
 /// verbs of each level). Raised with the first new one after a release.
 pub const LEVEL: u32 = 3;
 
@@ -57,12 +57,14 @@ pub mod bech32;
 pub mod companions;
 pub mod defaults;
 pub mod error;
+pub mod engine_socket;
 pub mod files;
 pub mod filters;
 pub mod format;
 pub mod grants;
 #[cfg(feature = "transport")]
 pub mod host;
+pub mod human;
 pub mod image;
 pub mod names;
 pub mod objects;

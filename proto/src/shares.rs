@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// One semaphore per key, which exists for as long as it is in use.
@@ -25,7 +26,7 @@ impl<K: Eq + Hash> Shares<K> {
 
     /// Returns the semaphore of `key`.
     pub fn of(&self, key: K) -> Arc<Semaphore> {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock();
         if let Some(share) = all.get(&key).and_then(Weak::upgrade) {
             return share;
         }
@@ -53,7 +54,7 @@ mod tests {
         for key in 2..10_000 {
             assert!(shares.of(key).try_acquire_owned().is_ok());
         }
-        assert!(shares.all.lock().unwrap().len() < 100);
+        assert!(shares.all.lock().len() < 100);
         assert!(shares.of(1).try_acquire_owned().is_err());
         drop(taken);
         assert!(shares.of(1).try_acquire_owned().is_ok());

@@ -6,14 +6,25 @@ use std::str::FromStr;
 use skep_proto::{Error, Result, bech32, seal};
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 
-use super::KEY_BYTES;
-
+const KEY_BYTES: usize = 32;
 const PUBLIC: &str = "age";
 const PRIVATE: &str = "age-secret-key-";
 
 /// Public key of somebody who may open a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Recipient(pub(super) [u8; KEY_BYTES]);
+pub struct Recipient([u8; KEY_BYTES]);
+
+impl Recipient {
+    #[allow(deprecated, reason = "swarms store X25519 recipients, and every version reads them")]
+    pub(super) fn to_age(self) -> Result<age::x25519::Recipient> {
+        // A point of low order yields the same shared secret with every key, and `age` panics on it.
+        if x25519([1; KEY_BYTES], self.0) == [0; KEY_BYTES] {
+            let message = format!("{self} is a weak key that cannot protect a backup");
+            return Err(Error::invalid("recipient", message));
+        }
+        self.to_string().parse().map_err(Error::internal)
+    }
+}
 
 impl FromStr for Recipient {
     type Err = Error;
@@ -77,10 +88,8 @@ impl Identity {
         Recipient(x25519(self.0, X25519_BASEPOINT_BYTES))
     }
 
-    /// Returns the X25519 secret shared with public key `other`; `None` if it is all zeros.
-    pub(super) fn shared(&self, other: [u8; KEY_BYTES]) -> Option<[u8; KEY_BYTES]> {
-        let shared = x25519(self.0, other);
-        (shared != [0; KEY_BYTES]).then_some(shared)
+    pub(super) fn to_age(&self) -> Result<age::x25519::Identity> {
+        self.secret().parse().map_err(Error::internal)
     }
 
     /// Returns the private key as text, to keep in a file.
@@ -128,6 +137,13 @@ mod tests {
         assert_eq!((public.len(), &public[..4]), (62, "age1"));
         assert_eq!(public.parse::<Recipient>().unwrap(), key.recipient());
         assert!(!format!("{key:?}").contains(&key.secret()));
+    }
+
+    #[test]
+    fn a_key_of_low_order_is_refused() {
+        let lock = Lock::Recipients(vec![Recipient([0; KEY_BYTES])]);
+        let error = lock.seal(Vec::new()).err().unwrap();
+        assert!(error.message.contains("weak key"), "{error}");
     }
 
     #[test]

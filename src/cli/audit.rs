@@ -7,10 +7,11 @@ use skep_proto::names::Words;
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditFilter, AuditRecord, AuditRequest, FilterTerm};
 use skep_proto::{Code, Error, Result};
+use skep_proto::human;
 
 use super::{CommandError, CommandResult, Session, parse};
 use crate::format::Template;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Delay before reconnecting a stream that ended.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -204,8 +205,9 @@ fn line(record: &AuditRecord) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::v1::ContextRole;
+
+    use super::*;
 
     #[test]
     fn a_record_is_a_line_or_what_the_template_makes_of_it() {

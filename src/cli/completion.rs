@@ -8,12 +8,12 @@ use clap_complete::env::Shells;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Kind, VolumesRequest};
 use skep_proto::{Error, Result};
+use skep_client::{Client, Contexts, term};
+use skep_compose::NAMESPACE;
 
 use super::file::StoredFile;
 use super::stack::stacks as stacks_of;
 use super::{CommandError, CommandResult, Connection, Session};
-use crate::client::{Client, Contexts, term};
-use crate::stack::NAMESPACE;
 use crate::ui::Ui;
 
 /// Timeout for fetching names; the shell blocks meanwhile.

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use skep_proto::{Error, Result};
 use tokio::net::UnixStream;
+use skep_client::Target;
 
 use super::{CommandResult, Session};
-use crate::client::Target;
 use crate::daemon::docker_socket::{Link, task_socket};
 use crate::ui::Ui;
 

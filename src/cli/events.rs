@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 use skep_proto::names::Words;
 use skep_proto::v1::{Event, FilterTerm, WatchRequest};
 use skep_proto::{Code, Error, Result};
+use skep_docker::json;
+use skep_proto::human;
 
 use super::{CommandError, CommandResult, Session, parse};
 use crate::format::Template;
-use crate::json;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Delay before reconnecting an event stream that ended.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -144,8 +145,9 @@ fn line(event: &Event) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::v1::{Kind, event::Action};
+
+    use super::*;
 
     #[test]
     fn an_event_is_a_line_or_what_the_template_makes_of_it() {

@@ -5,12 +5,13 @@ use skep_proto::Error;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, Problem, Refusal, Task, TaskState, Verdict};
+use skep_docker::json;
+use skep_proto::human;
 
 use super::rows::reason;
 use super::{CommandError, CommandResult, Exit, Session, completion, inspect};
-use crate::json;
 use crate::ui::table::{columns_with, natural};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Explain why tasks are, or are not, where they should be
 ///
@@ -220,9 +221,10 @@ fn refusals(text: &mut String, refusals: &[Refusal]) {
 
 #[cfg(test)]
 mod tests {
+    use skep_proto::v1::Filter;
+
     use super::*;
     use crate::cli::rows::tests::{NOW, node, service, task};
-    use skep_proto::v1::Filter;
 
     #[test]
     fn tasks_with_the_same_verdict_are_told_once() {

@@ -6,13 +6,14 @@ use serde::Serialize;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{self, Cluster, InfoResponse, Node, Reachability, SwarmState};
+use skep_client::Client;
+use skep_docker::json::{BackupSchedule, BackupStatus};
+use skep_proto::human;
 
 use super::rows::capitalized;
 use super::swarm::schedule;
 use super::{CommandResult, Session, inspect};
-use crate::client::Client;
-use crate::json::{BackupSchedule, BackupStatus};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Show this host's place in its swarm, or the state of a remote swarm
 #[derive(Debug, clap::Args)]
@@ -360,8 +361,9 @@ impl Remote {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::v1::ManagerPeer;
+
+    use super::*;
 
     #[test]
     fn a_manager_says_more_than_a_host_without_a_swarm() {

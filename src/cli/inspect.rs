@@ -3,11 +3,11 @@
 use std::future::Future;
 
 use serde::Serialize;
+use skep_docker::json;
 
 use super::each::Each;
 use super::{CommandError, CommandResult};
 use crate::format::Template;
-use crate::json;
 use crate::ui::Ui;
 
 /// Output format flag.

@@ -23,7 +23,7 @@ mod man;
 mod meant;
 mod network;
 mod node;
-pub(crate) use crate::parse;
+pub(crate) use skep_compose::parse;
 mod rows;
 pub(crate) mod service;
 mod session;

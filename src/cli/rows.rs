@@ -6,12 +6,13 @@ use skep_proto::Result;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, PortConfig, PortMode, Service, Task, TaskState};
+use skep_client::Client;
+use skep_proto::human;
 
 use super::{CommandResult, waits};
-use crate::client::Client;
 use crate::format::{Column, Listing};
 use crate::ui::table::{ellipsis, natural, width};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Length of a truncated id, characters.
 const ID_SHOWN: usize = 12;
@@ -308,8 +309,9 @@ pub fn ports(ports: &[PortConfig], mode: PortMode) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::*;
     use skep_proto::v1::*;
+
+    use super::*;
 
     /// Current time in tests: 2026-01-02 03:04:05 UTC.
     pub const NOW: i64 = 1_767_323_045_000_000_000;

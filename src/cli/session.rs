@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use skep_proto::{Error, Result};
+use skep_client::{Client, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET, Target};
 
 use super::parse;
-use crate::client::{Client, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET, Target};
 
 /// Connection flags. Flags override the environment, and the environment overrides
 /// the context in use.
@@ -126,8 +126,9 @@ fn target(
 
 #[cfg(test)]
 mod tests {
+    use skep_client::Bundle;
+
     use super::*;
-    use crate::client::Bundle;
 
     fn contexts() -> (tempfile::TempDir, Contexts) {
         let dir = tempfile::tempdir().unwrap();

@@ -7,11 +7,12 @@ use clap::ValueEnum;
 use clap_complete::ArgValueCandidates;
 use skep_proto::Result;
 use skep_proto::v1::{Load, LoadPoint, LoadRequest};
+use skep_proto::human;
 
 use super::{CommandResult, Session, completion};
 use crate::format::{Column, Listing};
 use crate::ui::table::natural;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Interval between two queries. Workers measure about as often.
 const REFRESH: Duration = Duration::from_secs(5);

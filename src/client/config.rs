@@ -11,8 +11,7 @@ use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use skep_proto::transport::Peer;
 use skep_proto::{Code, Error, Result};
-
-use crate::suggest;
+use skep_proto::suggest;
 
 /// Name of the context for this host's own daemon.
 pub const DEFAULT_CONTEXT: &str = "default";
@@ -261,8 +260,9 @@ fn failed(verb: &str, path: &Path, error: &std::io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
 
     fn bundle(name: &str) -> Bundle {
         let pem = "-----BEGIN X-----\n".to_owned();

@@ -8,7 +8,7 @@ use super::HeldVolume;
 
 impl HeldVolume {
     /// Fails if the volume has a single copy with its data, and this is another one.
-    pub(crate) fn require_current(&self) -> Result<()> {
+    pub fn require_current(&self) -> Result<()> {
         let record = self.volume.record.as_ref();
         let Some(record) = record.filter(|record| record.kind() == VolumeKind::Single) else {
             return Ok(());

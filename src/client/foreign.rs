@@ -70,7 +70,7 @@ mod tests {
     use tokio::net::UnixListener;
 
     use super::*;
-    use crate::client::{Client, Target};
+    use crate::{Client, Target};
 
     #[tokio::test]
     async fn dockers_socket_is_named_instead_of_being_retried() {

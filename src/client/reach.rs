@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// Opens a stream into a standalone container of a node, for network checks.
-    pub(crate) async fn reach_standalone(
+    pub async fn reach_standalone(
         &self,
         node: &str,
         container: &str,

@@ -33,7 +33,7 @@ pub struct HeldVolume {
 
 impl HeldVolume {
     /// Returns the swarm's record of this copy, if it has one.
-    pub(crate) fn copy(&self) -> Option<&VolumeCopy> {
+    pub fn copy(&self) -> Option<&VolumeCopy> {
         self.volume.record.as_ref()?.copy_on(&self.node_id)
     }
 }
@@ -62,7 +62,7 @@ impl Volumes {
     }
 
     /// Returns the only volume; otherwise says why there is not exactly one.
-    pub(crate) fn only(mut self, name: &str) -> Result<HeldVolume> {
+    pub fn only(mut self, name: &str) -> Result<HeldVolume> {
         let silent: Vec<String> = self.silent.iter().map(|(node, _)| node.clone()).collect();
         if self.held.len() > 1 {
             let nodes: Vec<String> = self.references();
@@ -86,7 +86,7 @@ impl Volumes {
 
 /// Volumes of several nodes, including the recorded copies on nodes that did not answer.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Inventory {
+pub struct Inventory {
     pub volumes: Volumes,
     /// Why nodes did not answer, by id, since a removed node may share its hostname with a new one.
     errors: BTreeMap<String, String>,
@@ -139,7 +139,7 @@ impl Client {
     }
 
     /// Lists the volumes of all nodes, and which of them cannot be reached.
-    pub(crate) async fn inventory(&self, request: VolumesRequest) -> Result<Inventory> {
+    pub async fn inventory(&self, request: VolumesRequest) -> Result<Inventory> {
         let limit = match request.sizes {
             true => SIZES_TIMEOUT,
             false => self.timeout().max(NODE_TIMEOUT),
@@ -205,7 +205,7 @@ impl Client {
     }
 
     /// Lists all copies that `NAME` or `NODE/NAME` may refer to.
-    pub(crate) async fn volume_copies(&self, reference: &str, sizes: bool) -> Result<Inventory> {
+    pub async fn volume_copies(&self, reference: &str, sizes: bool) -> Result<Inventory> {
         let (node, name) = split(reference);
         if name.is_empty() || node == Some("") {
             return Err(
@@ -236,14 +236,14 @@ impl Client {
     }
 
     /// Adds the names of similar volumes of services to the error about an unknown one.
-    pub(crate) async fn with_similar_volumes(&self, error: Error, reference: &str) -> Error {
+    pub async fn with_similar_volumes(&self, error: Error, reference: &str) -> Error {
         let (_, name) = split(reference);
         let records = self.volume_records().await.unwrap_or_default();
         error.suggest(name, records.iter().map(|record| record.name.as_str()))
     }
 
     /// Lists the swarm's records of volumes. Managers of older versions have none.
-    pub(crate) async fn volume_records(&self) -> Result<Vec<SwarmVolume>> {
+    pub async fn volume_records(&self) -> Result<Vec<SwarmVolume>> {
         let objects = match self.list(Kind::Volume, Vec::new()).await {
             Err(error) if error.code() == Code::Invalid => Vec::new(),
             objects => objects?,
@@ -256,7 +256,7 @@ impl Client {
     }
 
     /// Returns the swarm's record of the volume with exactly this name, if it has one.
-    pub(crate) async fn volume_record(&self, name: &str) -> Result<Option<SwarmVolume>> {
+    pub async fn volume_record(&self, name: &str) -> Result<Option<SwarmVolume>> {
         match self.get(Kind::Volume, name).await.map(|found| found.object) {
             Ok(Some(object::Object::Volume(record))) if record.name == name => Ok(Some(record)),
             Err(error) if !matches!(error.code(), Code::NotFound | Code::Invalid) => Err(error),
@@ -265,7 +265,7 @@ impl Client {
     }
 
     /// Changes the swarm's record of a volume.
-    pub(crate) async fn change_volume(
+    pub async fn change_volume(
         &self,
         name: &str,
         action: change_volume::Action,

@@ -4,9 +4,10 @@ mod role;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_manager::keys::ManagerKeys;
 use skep_manager::manager::Manager;
 use skep_proto::seal::Key;
@@ -189,7 +190,6 @@ impl Active {
     pub fn manager(&self) -> Option<Arc<Manager>> {
         self.manager
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
@@ -201,7 +201,7 @@ impl Active {
 
     /// Returns why this node's manager is stopped, if it has failed.
     pub fn failure(&self) -> Option<Error> {
-        let failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let failure = self.failure.lock();
         let error = failure.as_ref()?;
         Some(
             Error::unavailable(format!("this node's manager has stopped: {error}")).hint(format!(
@@ -212,7 +212,7 @@ impl Active {
     }
 
     fn set_failure(&self, error: Option<Error>) {
-        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = error;
+        *self.failure.lock() = error;
     }
 
     /// Whether this node has a manager, running or failed.
@@ -222,7 +222,7 @@ impl Active {
 
     /// Returns the load of this host and its tasks; `None` unless the worker runs.
     pub fn loads(&self) -> Option<Arc<Loads>> {
-        let worker = self.worker.lock().unwrap_or_else(PoisonError::into_inner);
+        let worker = self.worker.lock();
         worker.as_ref().map(Worker::loads)
     }
 
@@ -230,7 +230,6 @@ impl Active {
     pub fn file(&self) -> NodeFile {
         self.node
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
@@ -256,7 +255,6 @@ impl Active {
         let status = self
             .worker
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .as_ref()
             .map(Worker::status)
             .unwrap_or_default();
@@ -297,7 +295,7 @@ impl Active {
 
     /// Returns why there is no session with the leader; `None` if there is one.
     pub fn without_session(&self) -> Option<String> {
-        let worker = self.worker.lock().unwrap_or_else(PoisonError::into_inner);
+        let worker = self.worker.lock();
         let status = worker.as_ref().map(Worker::status).unwrap_or_default();
         let why = || renewal::warning(&self.credentials, &self.renewal);
         let is_without = status.connected_to.is_none();
@@ -356,7 +354,6 @@ impl Active {
     fn take_worker(&self) -> Option<Worker> {
         self.worker
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .take()
     }
 
@@ -370,19 +367,18 @@ impl Active {
     fn take_manager(&self) -> Option<Arc<Manager>> {
         self.manager
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .take()
     }
 
     fn set_manager(&self, manager: Option<Arc<Manager>>) {
-        *self.manager.lock().unwrap_or_else(PoisonError::into_inner) = manager;
+        *self.manager.lock() = manager;
     }
 
     fn remember(&self, change: impl FnOnce(&mut NodeFile)) -> Result<()> {
         let mut node = self.file();
         change(&mut node);
         self.host.data().set_node(&node)?;
-        *self.node.lock().unwrap_or_else(PoisonError::into_inner) = node;
+        *self.node.lock() = node;
         Ok(())
     }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use serde::Deserialize;
 use skep_proto::v1::GenericResource;
 use skep_proto::{Code, Error, Result};
+use skep_compose::parse;
+use skep_proto::suggest;
+use skep_compose::text;
 
 use super::level;
 use super::tls::DockerTcp;
-use crate::parse;
-use crate::{suggest, text};
 
 /// Default path of the configuration file; the file may be absent.
 const DEFAULT_FILE: &str = "/etc/skep/skep.toml";

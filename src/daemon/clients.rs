@@ -1,8 +1,9 @@
 //! Verifies the certificates of clients of Docker's API over TCP. They are signed by the CA that the
 //! daemon was started with, or by the swarm's own root, which signs those of contexts.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -47,7 +48,7 @@ impl Clients {
 
     fn of_the_swarm(&self) -> Option<Verifier> {
         let pem = (self.roots)()?;
-        let mut swarm = self.swarm.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut swarm = self.swarm.lock();
         if let Some((of, verifier)) = &*swarm
             && *of == pem
         {

@@ -1,8 +1,7 @@
 //! Detects a wrong clock from the start of validity of the node's certificate.
 
 use skep_proto::transport::{CERT_BACKDATE_NS, Credentials, validity_ns};
-
-use crate::ui::human;
+use skep_proto::human;
 
 /// Warns if the certificate's validity begins in the future. It begins an hour before the
 /// certificate is issued, so the issuer's clock and this one differ by more than that.

@@ -1,8 +1,9 @@
 //! In-memory copy of the manager's keys.
 
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skep_manager::keys::{Found, LockedKeys, ManagerKeys};
 use skep_proto::seal::Key;
 use skep_proto::unlock::UnlockKey;
@@ -82,8 +83,8 @@ impl Keys {
         Ok(())
     }
 
-    fn held(&self) -> std::sync::MutexGuard<'_, Option<Arc<ManagerKeys>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn held(&self) -> parking_lot::MutexGuard<'_, Option<Arc<ManagerKeys>>> {
+        self.0.lock()
     }
 }
 

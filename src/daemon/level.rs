@@ -1,8 +1,7 @@
 //! Translates `--log-level` into a log filter.
 
 use skep_proto::{Error, Result};
-
-use crate::suggest;
+use skep_proto::suggest;
 
 /// Default filter. Raft logs every step, which only helps to debug Raft. `openraft::raft` logs an
 /// error for each call after its core has ended; that happens at every stop and change of role, and

@@ -6,6 +6,7 @@
 
 mod active;
 pub mod addr;
+pub(crate) mod apis;
 mod alone;
 mod args;
 mod backups;

@@ -1,8 +1,9 @@
 //! This host's membership: in no swarm, joining one, or a node of it.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::RwLock;
 use skep_manager::control::ControlService;
 use skep_manager::identity::{FoundOptions, found};
 use skep_manager::images::ImagesService;
@@ -547,12 +548,11 @@ impl Host {
     fn read(&self) -> State {
         self.state
             .read()
-            .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
     pub(super) fn set(&self, state: State) {
-        *self.state.write().unwrap_or_else(PoisonError::into_inner) = state;
+        *self.state.write() = state;
     }
 
     pub(super) fn settings(&self) -> &Settings {

@@ -1,8 +1,9 @@
 //! Renewal of this node's certificate: its manager helps if nobody else can, and a refusal tells that
 //! the node was removed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skep_manager::identity::is_removal;
 use skep_manager::manager::Manager;
 use skep_proto::Error;
@@ -42,7 +43,7 @@ pub(super) async fn removed(trouble: &mut watch::Receiver<Option<Error>>, node_i
 pub(super) fn own_issuer(manager: &Arc<Mutex<Option<Arc<Manager>>>>) -> Own {
     let manager = manager.clone();
     Arc::new(move |csr_pem, asked_for| {
-        let manager = manager.lock().unwrap_or_else(PoisonError::into_inner);
+        let manager = manager.lock();
         manager.as_ref()?.issue_to_itself(csr_pem, asked_for)
     })
 }

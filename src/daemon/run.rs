@@ -13,12 +13,12 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tracing_subscriber::EnvFilter;
+use skep_docker::{self as docker, Listener};
 
 use super::files::DataDir;
 use super::local::{Gate, Local, control_server};
 use super::node::Host;
 use super::{Args, Settings, cut, docker_socket, metrics, socket, trim};
-use crate::docker::{self, Listener, Router};
 
 /// Timeout for a leadership transfer, and for the rest of the shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ pub async fn run(args: Args) -> Result<()> {
             shutdown.clone().cancelled_owned(),
         );
     let mut serving = tokio::spawn(serve);
-    let router = Router::new(&settings.engine_socket, services);
+    let router = super::apis::router(&settings.engine_socket, services);
     let stand_ins = docker_socket::start(&settings, router.clone(), shutdown.clone()).await;
     if let Some(listener) = docker_listener {
         let listener = Listener::Socket(listener);

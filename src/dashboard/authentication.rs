@@ -4,8 +4,8 @@
 //! in one request's body. It is in no log and no history.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use hyper::header::{CONTENT_TYPE, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
 use skep_proto::{Error, Result};
 
@@ -67,14 +67,14 @@ impl Authenticator {
     /// Returns a new token that is valid once.
     pub fn once(&self) -> String {
         let token = secret();
-        let mut first = self.first.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first = self.first.lock();
         *first = Some(token.clone());
         token
     }
 
     /// Exchanges a token for the cookie to set.
     pub fn enter(&self, token: &str) -> Result<String> {
-        let mut first = self.first.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first = self.first.lock();
         let is_first = first.as_ref().is_some_and(|first| is_same(token, first));
         if is_first {
             *first = None;

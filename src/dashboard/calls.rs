@@ -10,8 +10,8 @@ use skep_proto::v1::{
     Task, TaskState, UpdateNode, UpdateService, Verdict, steer_update,
 };
 use skep_proto::{Error, Result};
+use skep_client::Client;
 
-use crate::client::Client;
 use crate::ui::table::natural;
 
 /// A change that the page offers.
@@ -96,7 +96,7 @@ async fn verb(client: &Client, change: Change) -> Result<Verb> {
 
 /// Names the fields in warnings by their flags.
 fn in_flags(warnings: &[String]) -> Vec<String> {
-    let terms = crate::terms::Terms::flags([]);
+    let terms = skep_client::terms::Terms::flags([]);
     warnings.iter().map(|w| terms.warning("", w)).collect()
 }
 

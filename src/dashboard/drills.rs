@@ -10,9 +10,9 @@ use serde_json::{Map, Value, json};
 use skep_proto::{Error, Result};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
+use skep_client::Client;
 
 use super::answer::{self, fault};
-use crate::client::Client;
 use crate::drill::{self, Manager, Mode, Options, Progress, Report, Sample};
 
 /// Validity period of the drill's certificate.

@@ -6,11 +6,11 @@ use std::time::Duration;
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use tokio::time::{MissedTickBehavior, interval, sleep};
+use skep_client::{Changes, Client, Follower, Tasks, managers};
 
 use super::snapshot::{self, Delta, Snapshot};
 use super::view;
 use super::viewer::Board;
-use crate::client::{Changes, Client, Follower, Tasks, managers};
 
 /// Polling interval for state without events: the managers' reachability, and problems.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use skep_proto::v1::{Load, LoadPoint, LoadRequest, LoadResponse};
 use skep_proto::{Code, Result};
 use tokio::time::{Instant, sleep};
+use skep_client::Client;
 
 use super::snapshot;
 use super::viewer::Board;
-use crate::client::Client;
 
 /// Interval of the newest measurements; workers measure about as often.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use skep_proto::Result;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogSource, LogStream, LogsRequest, LogsResponse};
+use skep_client::Client;
 
 use super::answer;
-use crate::client::Client;
 
 /// Maximum earlier log lines per task.
 const TAIL_MAX: u64 = 2000;

@@ -17,6 +17,8 @@ use serde_json::json;
 use skep_proto::{Code, Error, Result};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
+use skep_client::Client;
+use skep_client::stall::{Bounded, Patience};
 
 use super::answer::{self, Answer, refusal};
 use super::authentication::{Authenticator, check_json};
@@ -24,8 +26,6 @@ use super::drills::Drills;
 use super::shells::Shells;
 use super::viewer::Board;
 use super::{calls, feed, loads, logs, page};
-use crate::client::Client;
-use crate::stall::{Bounded, Patience};
 
 /// Maximum concurrent connections; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 512;

@@ -1,8 +1,9 @@
 //! Shells in tasks' containers: output as a stream, input by separate requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::{Stream, stream};
@@ -12,9 +13,9 @@ use serde_json::{Value, json};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ExecCommand, TerminalSize};
 use skep_proto::{Code, Error, Result};
+use skep_client::{Client, ContainerMessage, Listener, Speaker};
 
 use super::answer;
-use crate::client::{Client, ContainerMessage, Listener, Speaker};
 
 /// Maximum open shells.
 const SHELLS_MAX: usize = 32;
@@ -74,7 +75,7 @@ impl Drop for Shell {
 
 impl Shells {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Speaker>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Starts a shell and streams its output until it ends or the viewer leaves.

@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::Serialize;
-
-use crate::client::Scope;
+use skep_client::Scope;
 
 /// Maximum events kept for new viewers.
 const EVENTS_MAX: usize = 256;
@@ -190,9 +189,10 @@ impl Snapshot {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
     use serde_json::{Value, json as value};
+
+    use super::*;
 
     fn object(id: &str, size: u8) -> (&str, Value) {
         (id, value!({"id": id, "size": size}))

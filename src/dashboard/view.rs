@@ -7,9 +7,8 @@ use serde::Serialize;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{self, TaskState};
-
-use crate::client::{Current, current};
-use crate::json::action_word;
+use skep_client::{Current, current};
+use skep_docker::json::action_word;
 
 /// Nanoseconds per millisecond.
 const MS: i64 = 1_000_000;

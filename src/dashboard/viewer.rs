@@ -1,9 +1,10 @@
 //! Streams to the dashboard's viewers: a snapshot, then deltas. A viewer that falls behind gets a
 //! new snapshot instead of a backlog.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use futures_util::{Stream, stream};
 use hyper::body::Bytes;
 use skep_proto::Error;
@@ -55,7 +56,7 @@ impl Board {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Whether there are viewers.
@@ -208,10 +209,10 @@ impl Viewer {
 #[cfg(test)]
 mod tests {
     use futures_util::StreamExt;
+    use skep_client::Scope;
 
     use super::super::snapshot::Kind;
     use super::*;
-    use crate::client::Scope;
 
     fn size(board: &Board, size: usize) {
         board.change(|snapshot, delta| {

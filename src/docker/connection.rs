@@ -5,25 +5,27 @@ use std::io::{self, Cursor};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::Request;
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use skep_client::engine::Engine;
 use skep_proto::Error;
+use skep_proto::transport::Behalf;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use skep_client::stall::{Bounded, Patience};
 
-use super::engine::relay;
+use super::relay::relay;
 use super::head::{Head, Malformed, PartialHead};
 use super::listener::{Client, Listener};
 use super::response::finish;
 use super::router::{Matched, Router};
 use super::routes::Reply;
 use super::wire::{PIECE_TIMEOUT, WireResponse, in_time};
-use crate::kube;
-use crate::stall::{Bounded, Patience};
 
 /// Maximum concurrent connections; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 4_096;
@@ -40,6 +42,25 @@ const HEAD_BYTES_MAX: usize = 1 << 20;
 const HEAD_TIMEOUT: Duration = Duration::from_mins(5);
 /// Pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Connection of a client.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// Another API that shares the listeners and the authentication of this one.
+pub trait OtherApi: Send + Sync {
+    /// Whether a request with this path and user agent is for that API.
+    fn handles(&self, path: &str, user_agent: &[u8]) -> bool;
+
+    /// Serves the rest of a connection. `engine` has the rights of the caller.
+    fn serve(
+        &self,
+        stream: Box<dyn Stream>,
+        caller: Option<Behalf>,
+        engine: Engine,
+    ) -> BoxFuture<'static, io::Result<()>>;
+}
 
 /// Accepts and serves clients until `shutdown`.
 pub async fn serve(listener: Listener, router: Arc<Router>, shutdown: CancellationToken) {
@@ -87,8 +108,9 @@ async fn serve_client(mut stream: Client, router: &Arc<Router>) -> io::Result<()
             Ok(Ok(First::Malformed)) => return stream.write_all(BAD_REQUEST).await,
             Ok(Err(error)) => return Err(error),
         };
-        if kube::is_kubes(head.path(), head.agent()) {
-            let served = kube::serve(unread(stream, bytes), router.kube());
+        if let Some(api) = router.other_api(head.path(), head.agent()) {
+            let stream = Box::new(unread(stream, bytes));
+            let served = api.serve(stream, router.behalf(), router.engine().clone());
             return tokio::select! {
                 served = served => served,
                 () = router.refused() => Ok(()),
@@ -132,7 +154,7 @@ async fn serve_client(mut stream: Client, router: &Arc<Router>) -> io::Result<()
 }
 
 /// Returns the stream with the bytes in front of it that were read already.
-fn unread(stream: Client, bytes: Vec<u8>) -> impl AsyncRead + AsyncWrite + Send + Unpin + 'static {
+fn unread(stream: Client, bytes: Vec<u8>) -> impl Stream + 'static {
     let (read, write) = split(stream);
     join(Cursor::new(bytes).chain(read), write)
 }

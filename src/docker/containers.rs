@@ -7,6 +7,7 @@ use hyper::body::Bytes;
 use hyper::{Method, Response, StatusCode};
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
+use skep_client::term;
 
 use super::error::ApiError;
 use super::local_network::LocalNetwork;
@@ -15,7 +16,6 @@ use super::query::filters_json;
 use super::response::ApiResult;
 use super::router::Call;
 use super::system::forwarded;
-use crate::client::term;
 
 /// Label that the containers of all tasks have.
 const TASK_LABEL: &str = "com.docker.swarm.task";

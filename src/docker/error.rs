@@ -3,9 +3,9 @@
 use hyper::StatusCode;
 use skep_proto::v1::SwarmState;
 use skep_proto::{Code, Error};
+use skep_client::terms::Terms;
 
 use crate::json::ConversionError;
-use crate::terms::Terms;
 
 /// Error response of Docker's API.
 #[derive(Debug, Clone, PartialEq, Eq)]

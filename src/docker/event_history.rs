@@ -115,7 +115,7 @@ fn moment(line: &[u8]) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::docker::query::Query;
+    use crate::query::Query;
 
     #[test]
     fn a_moment_is_written_as_it_is_read() {

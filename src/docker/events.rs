@@ -14,6 +14,7 @@ use skep_proto::names::Words;
 use skep_proto::v1::{Event, FilterTerm, Kind, WatchRequest};
 use tokio::sync::mpsc;
 use tonic::Streaming;
+use skep_client::{Client, term};
 
 use super::error::ApiError;
 use super::event_history::{EventHistory, SentEvents};
@@ -21,7 +22,6 @@ use super::local_network::NetworkEvents;
 use super::response::{self, ApiResponse, ApiResult};
 use super::router::Call;
 use super::system::forwarded;
-use crate::client::{Client, term};
 use crate::json;
 
 /// Maximum queued swarm events for a slow client.

@@ -2,8 +2,9 @@
 //! Only the create call differs: it names a task.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use hyper::StatusCode;
 use hyper::upgrade::OnUpgrade;
 use serde::Deserialize;
@@ -12,13 +13,13 @@ use skep_proto::Code;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{AttachStreams, ExecCommand, TerminalSize};
+use skep_client::{ContainerStream, Speaker};
 
 use super::body::{self, Incoming};
 use super::error::ApiError;
 use super::response::{ApiResult, empty, json};
 use super::router::Call;
 use super::stream::{Stream, open};
-use crate::client::{ContainerStream, Speaker};
 
 /// Maximum exec instances that are kept; beyond it the oldest that is not running is evicted.
 const COMMANDS_MAX: usize = 1_024;
@@ -84,7 +85,7 @@ struct Start {
 
 impl Commands {
     fn lock(&self) -> MutexGuard<'_, Instances> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn find(&self, id: &str) -> Result<Arc<Command>, ApiError> {
@@ -126,7 +127,7 @@ impl Commands {
 
 impl Command {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn is_idle(&self) -> bool {

@@ -17,7 +17,7 @@ use crate::json::{ServiceSpec, View};
 
 /// Decodes an HTTP request with its body, and asserts that it does not depend on the pieces in which
 /// its header arrives; input without an HTTP header is decoded as a body.
-pub(crate) fn request(data: &[u8]) {
+pub fn request(data: &[u8]) {
     let mut partial = PartialHead::default();
     let mut pieces = (1..=data.len()).filter_map(|end| data.get(..end));
     let head = pieces.find_map(|bytes| partial.parse(bytes).ok()?);

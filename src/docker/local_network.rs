@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use skep_proto::names::{NETWORK_KIND_LABEL, NETWORK_NAME_LABEL};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Meta, Network, NetworkSpec, Subnet};
+use skep_client::engine::Engine;
 
-use super::engine::Engine;
 use super::error::ApiError;
 use super::networks::{encoded, parse_list};
 use crate::json::network::OVERLAY;
@@ -188,8 +188,9 @@ impl NetworkEvents {
 
 #[cfg(test)]
 mod tests {
+    use skep_client::term;
+
     use super::*;
-    use crate::client::term;
 
     fn local(name: &str, labels: &Value, range: &str) -> Option<LocalNetwork> {
         LocalNetwork::read(&json!({

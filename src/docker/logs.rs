@@ -11,13 +11,13 @@ use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogLine, LogSource, LogStream, LogsRequest, LogsResponse, TaskSpec};
+use skep_proto::human;
 
 use super::error::ApiError;
 use super::query::Query;
 use super::response::{self, ApiResult};
 use super::router::Call;
 use super::stream::{STDERR, STDOUT, SYSTEM_ERROR, frame, kind};
-use crate::ui::human;
 
 /// Prefix of a line's context attributes.
 const CONTEXT: &str = "com.docker.swarm";

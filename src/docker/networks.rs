@@ -12,19 +12,19 @@ use skep_proto::v1::{
     RemoveNetwork, ServiceSpec, SwarmState,
 };
 use skep_proto::{Code, Error};
+use skep_client::engine::Engine;
+use skep_client::term;
+use skep_compose::parse;
+use skep_compose::OF_THE_ENGINE;
 
 use super::body::{self, Incoming};
-use super::engine::Engine;
 use super::error::ApiError;
 use super::local_network::{LABEL, LocalNetwork};
 use super::query::filters_json;
 use super::response::{ApiResult, empty, json};
 use super::router::Call;
 use super::system::forwarded;
-use crate::client::term;
 use crate::json::network;
-use crate::parse;
-use crate::stack::OF_THE_ENGINE;
 
 /// Length of an engine's network id, hex digits; ids of the swarm are shorter.
 const ENGINE_ID_LEN: usize = 64;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use skep_proto::v1::FilterTerm;
+use skep_client::term;
 
 use super::error::ApiError;
-use crate::client::term;
 
 /// Decoded query parameters, in their original order.
 #[derive(Debug, Clone, Default)]

@@ -1,33 +1,16 @@
 //! HTTP responses in the Docker Engine's format.
 
-use std::convert::Infallible;
-
-use futures_util::{Stream, StreamExt};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, StreamBody};
-use hyper::body::{Bytes, Frame};
+use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
+pub(crate) use skep_client::body::{Body, stream, whole};
 
 use super::error::ApiError;
 use super::version::NEWEST;
 
 /// HTTP response, complete or streamed.
 pub(super) type ApiResponse = Response<Body>;
-
-/// Response body; see [`whole`] and [`stream`].
-pub(crate) type Body = UnsyncBoxBody<Bytes, Infallible>;
-
-/// Returns a buffered body, as opposed to a stream.
-pub(crate) fn whole(bytes: impl Into<Bytes>) -> Body {
-    Full::new(bytes.into()).boxed_unsync()
-}
-
-/// Returns a streamed body with backpressure: a chunk is polled when the client has taken the last.
-pub(crate) fn stream(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Body {
-    StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync()
-}
 
 /// Response, or the error to answer with.
 pub(super) type ApiResult = Result<ApiResponse, ApiError>;

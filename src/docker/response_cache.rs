@@ -4,9 +4,10 @@
 //! mark of the newest state. Concurrent reads share one such check.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use hyper::StatusCode;
 use skep_proto::v1::StateMark;
 use skep_proto::{Error, Result};
@@ -108,7 +109,7 @@ impl ResponseCache {
 
 impl Shared {
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 

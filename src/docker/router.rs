@@ -15,9 +15,10 @@ use skep_proto::v1::InfoResponse;
 use skep_proto::{Code, Error};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::service::Routes;
+use skep_client::engine::{Engine, split_version};
+use skep_client::Client;
 
 use super::body::Incoming;
-use super::engine::Engine;
 use super::error::ApiError;
 use super::exec::Commands;
 use super::head::Head;
@@ -25,10 +26,9 @@ use super::query::Query;
 use super::response::{ApiResponse, ApiResult, finish};
 use super::response_cache::ResponseCache;
 use super::routes::{ANY, ROUTES, Reply, Route};
-use super::version::{NEWEST, Version, split_version};
+use super::version::{NEWEST, Version};
 use super::wire::WireResponse;
-use crate::client::Client;
-use crate::kube;
+use super::connection::OtherApi;
 
 /// Timeout for calls to the swarm, as in Docker.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,9 +36,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum reads of one context whose answers are made or sent at the same time. Each may be as large as
 /// the swarm, and a client may read none of them.
 const READS_MAX: usize = 4;
-
-/// Name of Kubernetes' API for the audit log.
-const VIA_KUBE: &str = "kubernetes";
 
 /// Interval at which an open connection of a context is authorized again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -48,7 +45,6 @@ pub struct Router {
     engine: Engine,
     /// Daemon client with the rights of the API's client.
     client: Arc<Client>,
-    kube: Arc<kube::Router>,
     /// The API's client; `None` for the daemon itself.
     behalf: Option<Behalf>,
     /// Whether the API's client has a context, which may be revoked.
@@ -64,6 +60,7 @@ struct Shared {
     commands: Commands,
     cache: ResponseCache,
     reads: Shares<String>,
+    other_api: Option<Box<dyn OtherApi>>,
 }
 
 /// Turn of a read, which ends when this is dropped.
@@ -145,7 +142,7 @@ fn arguments(pattern: &str, segments: &[Cow<'_, str>]) -> Option<Vec<String>> {
 
 impl Router {
     /// Creates the API for the engine at `engine_socket` and the daemon's own services.
-    pub fn new(engine_socket: &Path, daemon: Routes) -> Arc<Self> {
+    pub fn new(engine_socket: &Path, daemon: Routes, other_api: Option<Box<dyn OtherApi>>) -> Arc<Self> {
         let client = Arc::new(Client::inside(daemon.clone(), CALL_TIMEOUT));
         let marks = client.clone();
         let newest_mark = move || {
@@ -154,7 +151,6 @@ impl Router {
         };
         let engine = Engine::at(engine_socket);
         Arc::new(Self {
-            kube: kube::Router::new(client.clone(), engine.clone()),
             engine,
             client: client.clone(),
             behalf: None,
@@ -165,6 +161,7 @@ impl Router {
                 commands: Commands::default(),
                 cache: ResponseCache::new(newest_mark),
                 reads: Shares::new(READS_MAX),
+                other_api,
             }),
         })
     }
@@ -183,7 +180,6 @@ impl Router {
         let daemon = self.shared.daemon.clone();
         let client = Client::inside_for(Some(behalf.clone()), daemon, CALL_TIMEOUT);
         Arc::new(Self {
-            kube: self.kube.clone(),
             engine,
             client: Arc::new(client),
             behalf: Some(behalf),
@@ -250,25 +246,15 @@ impl Router {
         &self.shared.commands
     }
 
-    /// Returns Kubernetes' API for the same client, which reaches it through the same listeners.
-    pub(super) fn kube(&self) -> Arc<kube::Router> {
-        let mut behalf = self.behalf.clone();
-        let mut identity = String::new();
-        if let Some(behalf) = &mut behalf {
-            VIA_KUBE.clone_into(&mut behalf.origin.via);
-            identity = match &behalf.caller {
-                // What the managers know a context and its rights by.
-                Caller::Certified(peer, _) => {
-                    format!("{:?} {} {}", peer.role, peer.not_after_ns, peer.node_id)
-                }
-                // The user of a socket, or the name in a certificate of the daemon's own CA.
-                Caller::Local | Caller::Unknown(_) => format!("local {}", behalf.origin.user),
-            };
-        }
-        let daemon = self.shared.daemon.clone();
-        let client = Client::inside_for(behalf, daemon, CALL_TIMEOUT);
-        let engine = self.engine.clone();
-        self.kube.seen_by(Arc::new(client), engine, identity)
+    /// Returns the other API on these listeners, if the request is for it.
+    pub(super) fn other_api(&self, path: &str, user_agent: &[u8]) -> Option<&dyn OtherApi> {
+        let api = self.shared.other_api.as_deref();
+        api.filter(|api| api.handles(path, user_agent))
+    }
+
+    /// Returns the API's client; `None` for the daemon itself.
+    pub(super) fn behalf(&self) -> Option<Behalf> {
+        self.behalf.clone()
     }
 
     /// Returns this host's state in the swarm.
@@ -413,7 +399,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_context_has_few_answers_on_their_way() {
-        let api = Router::new(Path::new("/nowhere"), Routes::default());
+        let api = Router::new(Path::new("/nowhere"), Routes::default(), None);
         let seen_by = |name: &str| {
             let peer = Peer {
                 node_id: name.to_owned(),

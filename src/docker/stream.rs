@@ -10,10 +10,10 @@ use hyper::upgrade::OnUpgrade;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
+use skep_client::{ContainerMessage, ContainerStream, Listener, Speaker};
 
 use super::response::{self, ApiResponse};
 use super::version::Version;
-use crate::client::{ContainerMessage, ContainerStream, Listener, Speaker};
 
 /// First API version with a media type of its own for multiplexed streams.
 const MULTIPLEXED_SINCE: Version = Version(1, 42);

@@ -42,22 +42,10 @@ impl std::fmt::Display for Version {
     }
 }
 
-/// Splits the API version off a path; the rest has no leading slash.
-pub(super) fn split_version(path: &str) -> (Option<&str>, &str) {
-    let path = path.strip_prefix('/').unwrap_or(path);
-    let (first, rest) = path.split_once('/').unwrap_or((path, ""));
-    match first.strip_prefix('v') {
-        Some(version)
-            if !version.is_empty() && version.chars().all(|c| c.is_ascii_digit() || c == '.') =>
-        {
-            (Some(version), rest)
-        }
-        _ => (None, path),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use skep_client::engine::split_version;
+
     use super::*;
 
     #[test]

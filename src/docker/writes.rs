@@ -112,8 +112,8 @@ pub(super) async fn update_service(call: &Call<'_>, sent: Incoming) -> ApiResult
 
 /// Returns the warnings about a service, with the names of Docker's fields; null if there are none.
 fn warnings(done: &WriteResponse) -> Option<Vec<String>> {
-    let service = crate::cli::service::name_in(done);
-    let translate = |warning: &String| crate::terms::Terms::Docker.warning(service, warning);
+    let service = skep_client::service_name_in(done);
+    let translate = |warning: &String| skep_client::terms::Terms::Docker.warning(service, warning);
     (!done.warnings.is_empty()).then(|| done.warnings.iter().map(translate).collect())
 }
 

@@ -1,8 +1,9 @@
 //! Steady load: writing and reading clients, each with one manager and one call at a time.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     ContainerSpec, CreateService, Kind, ListRequest, Replicated, ServiceSpec, TaskSpec,
@@ -103,7 +104,6 @@ impl Load {
     pub fn samples(&self) -> Vec<Sample> {
         self.samples
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
@@ -138,7 +138,7 @@ async fn client(
             result: result.map_err(|e| e.to_string()),
         };
         {
-            let mut samples = samples.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut samples = samples.lock();
             if samples.len() >= SAMPLES_MAX {
                 return;
             }

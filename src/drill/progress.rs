@@ -1,7 +1,9 @@
 //! Live progress of one round of a drill, for display.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::load::{Client, Sample};
 
@@ -18,7 +20,7 @@ struct State {
 
 impl Progress {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Sets the clients, and the log to which they append their calls.
@@ -46,7 +48,7 @@ impl Progress {
     /// Returns the calls that ended after the first `seen` ones.
     pub fn samples(&self, seen: usize) -> Vec<Sample> {
         let samples = self.lock().samples.clone();
-        let samples = samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = samples.lock();
         samples.get(seen..).unwrap_or_default().to_vec()
     }
 }

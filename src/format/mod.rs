@@ -12,8 +12,7 @@ use std::collections::BTreeSet;
 use gtmpl_ng::{Context, Value as Go};
 use serde::Serialize;
 use skep_proto::{Error, Result};
-
-use crate::suggest;
+use skep_proto::suggest;
 
 pub use listing::{Column, Listing};
 
@@ -100,8 +99,9 @@ fn fields<'a>(value: &'a Go, names: &mut BTreeSet<&'a str>) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::{Value, json};
+
+    use super::*;
 
     fn render(template: &str, value: &Value) -> String {
         Template::parse(template).unwrap().render(value).unwrap()

@@ -1,544 +1,145 @@
-//! Lists: what a client selects, how it is written, and the recent ones, which watches and further pages
-//! continue.
+//! Lists as the body of a response: written object by object, so that thousands of them are neither
+//! copied nor in memory at once.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError};
-
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
-use skep_kube::failure::Failure;
-use skep_kube::kinds::Kind;
-use skep_kube::list::List;
-use skep_kube::selector::{Fields, Labels};
-use skep_kube::table::{Include, table};
-use skep_kube::text;
-use skep_proto::Result;
 
-use super::answer::{self, Outcome, failure, general};
-use super::path::ResourcePath;
-use super::request::{Call, Target};
-use super::router::Router;
-use super::state::State;
-use super::view::{self, Detail, Wanted};
-use crate::client::Client;
+use crate::kinds::Kind;
+use crate::table::{self, Include};
 
-/// Maximum lists that are remembered, and maximum size of each and of all, bytes.
-const LISTS_MAX: usize = 64;
-const LIST_BYTES_MAX: usize = 48 << 20;
-const LISTS_BYTES_MAX: usize = 192 << 20;
-/// Estimate of the memory for an object that is remembered, besides its texts.
-const SEEN_BYTES: usize = 256;
-
-/// Selection of a list or a watch.
-#[derive(Debug, Clone)]
-pub(super) struct Selected {
-    /// Identifies the selection.
-    pub key: String,
-    pub kind: &'static Kind,
-    /// Empty: all namespaces.
-    space: String,
-    labels: Labels,
-    fields: Fields,
+/// Rows of a table: their kind, the part of each object that they contain, and the present time in
+/// Unix seconds.
+#[derive(Debug, Clone, Copy)]
+struct Rows {
+    kind: &'static str,
+    include: Include,
+    now: i64,
 }
 
-/// Page of a list.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Page {
-    /// Maximum objects; `None`: all.
-    limit: Option<u64>,
-    /// World version of the first page, and the last object of the one before, by namespace and name.
-    after: Option<(u64, String, String)>,
-}
-
-impl Page {
-    fn of(call: &Call, kind: &Kind) -> Result<Self, Failure> {
-        let limit = call.number("limit")?.filter(|limit| *limit > 0);
-        let after = match call.get("continue") {
-            "" => None,
-            token => {
-                let read = BASE64_URL_SAFE_NO_PAD.decode(token).ok();
-                let read = read.and_then(|token| serde_json::from_slice(&token).ok());
-                Some(read.ok_or_else(|| Failure::bad("continue key is not valid"))?)
-            }
-        };
-        // Of the other kinds, a part takes as long as everything. Tables come whole: their rows are small,
-        // and `kubectl get` would wait for one page after the other.
-        let is_paged = view::PAGED.contains(&kind.kind) && !call.wants_table();
-        Ok(Self {
-            limit: limit.filter(|_| is_paged),
-            after,
-        })
-    }
-}
-
-/// Answers a list.
-pub(super) async fn answer(router: &Router, call: &Call, place: &ResourcePath) -> Outcome {
-    let selected = Selected::of(call, place)?;
-    let mut page = Page::of(call, place.kind)?;
-    let (recent, limits) = (router.recent(), router.limits());
-    if let Some((version, ..)) = page.after
-        && let Some(first) = recent.state(&selected.key, version)
-    {
-        // Refuses a client whose context was revoked since.
-        router.client().mark().await.map_err(|e| general(&e))?;
-        let made = async { selected.written(call, &first.1, &page) };
-        let body = limits.list(made).await?;
-        return answer::list(call, body, router.share(&limits.unsent));
-    }
-    // Also for the next page of a list that is forgotten: what has been there all the time is in it.
-    let about = Target {
-        kind: place.kind,
-        space: place.space.clone(),
-        name: String::new(),
-    };
-    // Before the turn, because it fails without a quorum.
-    let version = router.client().mark().await;
-    let version = version.map_err(|e| failure(e, &about))?.version;
-    let made = async {
-        let state = selected.state(version, router.client()).await;
-        let state = state.map_err(|e| failure(e, &about))?;
-        if page.limit.is_some() && held_bytes(&state).is_none() {
-            // Everything would be read again for each page.
-            page.limit = None;
-        }
-        let body = selected.written(call, &state, &page);
-        recent.remember(selected, state);
-        Ok::<_, Failure>(body)
-    };
-    let body = limits.list(made).await??;
-    answer::list(call, body, router.share(&limits.unsent))
-}
-
-impl Selected {
-    /// Parses the conditions of a request for the objects at `place`.
-    pub fn of(call: &Call, place: &ResourcePath) -> Result<Self, Failure> {
-        let (labels, fields) = call.selectors()?;
-        if let Some(path) = fields.unknown(place.kind.kind) {
-            return Err(Failure::bad(format!("field label not supported: {path}")));
-        }
-        Ok(Self {
-            key: call.selection(),
-            kind: place.kind,
-            space: place.space.clone(),
-            labels,
-            fields,
-        })
-    }
-
-    /// Returns the name that an object must have; empty: any.
-    fn name(&self) -> &str {
-        self.fields.wanted("metadata.name").unwrap_or_default()
-    }
-
-    /// Reads the part of the swarm that the selected objects are made of. `version` is one that the World
-    /// has reached.
-    pub async fn state(&self, version: u64, client: &Client) -> Result<State> {
-        State::since(version, client, self.kind.kind, &self.space, self.name()).await
-    }
-
-    /// Passes the selected objects after one of them on, until `take` has enough.
-    fn each(
-        &self,
-        state: &State,
-        detail: Detail,
-        after: (&str, &str),
-        take: &mut dyn FnMut(Value) -> ControlFlow<()>,
-    ) {
-        let wanted = Wanted {
-            space: &self.space,
-            name: self.name(),
-            after,
-            detail,
-        };
-        view::each(self.kind.kind, state, wanted, &mut |object| {
-            let labels = object.pointer("/metadata/labels");
-            match self.labels.fit(labels) && self.fields.fit(&object) {
-                true => take(object),
-                false => ControlFlow::Continue(()),
-            }
-        });
-    }
-
-    /// Passes all selected objects on, one after the other.
-    fn every(&self, state: &State, take: &mut dyn FnMut(Value)) {
-        self.each(state, Detail::Whole, ("", ""), &mut |object| {
-            take(object);
-            ControlFlow::Continue(())
-        });
-    }
-
-    /// Returns the selected objects.
-    pub fn objects(&self, state: &State) -> Vec<Value> {
-        let mut objects = Vec::new();
-        self.every(state, &mut |object| objects.push(object));
-        objects
-    }
-
-    /// Returns what is remembered of the selected objects, without having all of them at once.
-    fn known(&self, state: &State) -> Known {
-        let mut all = Known::new();
-        self.every(state, &mut |object| all.extend(known(&[object])));
-        all
-    }
-
-    /// Returns the body of a page of the list, as a table if the client wants one.
-    fn written(&self, call: &Call, state: &State, page: &Page) -> Vec<u8> {
-        let include = Include::of(call.get("includeObject"));
-        let mut list = match call.wants_table() {
-            true => List::of_rows(self.kind, state.version, include, now()),
-            false => List::of_objects(self.kind, state.version),
-        };
-        let is_reduced = call.wants_table()
-            && include != Include::Object
-            // Conditions may be on any field.
-            && self.fields == Fields::default();
-        let detail = match is_reduced {
-            true => Detail::Row,
-            false => Detail::Whole,
-        };
-        let (mut left, mut last) = (page.limit, (String::new(), String::new()));
-        let mut rest = None;
-        let after = page.after.as_ref();
-        let after = after.map_or(("", ""), |(_, space, name)| (space.as_str(), name.as_str()));
-        self.each(state, detail, after, &mut |object| {
-            if let Some(left) = &mut left {
-                let Some(fewer) = left.checked_sub(1) else {
-                    let token = json!([state.version, last.0, last.1]).to_string();
-                    rest = Some(BASE64_URL_SAFE_NO_PAD.encode(token));
-                    return ControlFlow::Break(());
-                };
-                *left = fewer;
-                last = key(&object);
-            }
-            list.push(object);
-            ControlFlow::Continue(())
-        });
-        list.finish(rest.as_deref())
-    }
-}
-
-fn now() -> i64 {
-    jiff::Timestamp::now().as_second()
-}
-
-/// Returns objects as a table.
-pub(super) fn tabled(call: &Call, kind: &str, items: &[Value], has_columns: bool) -> Value {
-    let include = Include::of(call.get("includeObject"));
-    table(kind, items, include, now(), has_columns)
-}
-
-/// A list as a client knows it: by namespace and name.
-pub(super) type Known = BTreeMap<(String, String), Seen>;
-
-/// An object as it is remembered.
-#[derive(Debug, Clone)]
-pub(super) struct Seen {
-    /// Hash of the object without its version.
-    pub digest: u64,
-    /// The object's identity, for the event of its deletion. JSON: parsed, it takes several times the memory.
-    identity: Box<str>,
-}
-
-impl Seen {
-    /// Returns an object with nothing but its identity.
-    pub fn identity(&self) -> Value {
-        serde_json::from_str(&self.identity).unwrap_or_default()
-    }
-}
-
-/// Returns about how much memory a list takes as a client knows it, bytes.
-pub(super) fn known_bytes(known: &Known) -> usize {
-    let texts = |((space, name), seen): (&(String, String), &Seen)| {
-        space.len() + name.len() + seen.identity.len()
-    };
-    known.iter().map(|one| SEEN_BYTES + texts(one)).sum()
-}
-
-/// Returns the namespace and the name of an object.
-pub(super) fn key(item: &Value) -> (String, String) {
-    let of = |pointer| text(item, pointer).to_owned();
-    (of("/metadata/namespace"), of("/metadata/name"))
-}
-
-/// Hashes an object without its version. Runs for every object of a watched list, so it copies
-/// nothing.
-fn digest(item: &Value) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    for (name, value) in item.as_object().into_iter().flatten() {
-        match value {
-            Value::Object(metadata) if name == "metadata" => {
-                let others = metadata
-                    .iter()
-                    .filter(|(name, _)| *name != "resourceVersion");
-                others.for_each(|field| field.hash(&mut hasher));
-            }
-            value => (name, value).hash(&mut hasher),
-        }
-    }
-    hasher.finish()
-}
-
-/// Returns what is remembered of some objects.
-pub(super) fn known(items: &[Value]) -> Known {
-    let seen = items.iter().map(|item| {
-        let metadata = item.get("metadata");
-        let field = |name: &str| metadata.and_then(|metadata| metadata.get(name)).cloned();
-        let identity = json!({
-            "apiVersion": item.get("apiVersion"),
-            "kind": item.get("kind"),
-            "metadata": {
-                "name": field("name"),
-                "namespace": field("namespace"),
-                "uid": field("uid"),
-                "labels": field("labels"),
-                "creationTimestamp": field("creationTimestamp"),
-            },
-        });
-        let seen = Seen {
-            digest: digest(item),
-            identity: identity.to_string().into(),
-        };
-        (key(item), seen)
-    });
-    seen.collect()
-}
-
-/// A list that a client has.
-#[derive(Clone)]
-enum Held {
-    Known(Arc<Known>),
-    /// State that it was made of: most lists are never continued, so nothing is computed for them.
-    State(Arc<(Selected, State)>),
-}
-
-/// A list with its selection, its version, and how much memory it takes.
-struct Listed {
-    key: String,
+/// A list that is being written.
+#[derive(Debug)]
+pub struct List {
+    body: Vec<u8>,
+    rows: Option<Rows>,
+    is_empty: bool,
     version: u64,
-    size: usize,
-    held: Held,
 }
 
-/// Returns the size of a state that is held for the next pages and watches of its list, bytes; `None` if it
-/// is not: it is too large, or has kept objects, which may be.
-fn held_bytes(state: &State) -> Option<usize> {
-    let bytes = state.kept.is_empty().then(|| state.bytes())?;
-    (bytes <= LIST_BYTES_MAX).then_some(bytes)
-}
-
-/// Recent lists of a client by what they select and their version.
-#[derive(Default)]
-pub(super) struct Recent {
-    /// Lists of all clients, because the limits hold for them together.
-    lists: Arc<Mutex<VecDeque<Listed>>>,
-    /// Identifies the client: others may have rights to see less.
-    client: String,
-}
-
-impl Recent {
-    /// Returns the lists of another client.
-    pub fn of(&self, client: String) -> Self {
-        Self {
-            lists: self.lists.clone(),
-            client,
-        }
-    }
-
-    /// Returns the key of a selection among those of all clients.
-    fn own(&self, key: &str) -> String {
-        format!("{}\n{key}", self.client)
-    }
-
-    /// Remembers a list that a watch may continue.
-    pub fn remember(&self, selected: Selected, state: State) {
-        let (key, version) = (selected.key.clone(), state.version);
-        if let Some(size) = held_bytes(&state) {
-            let held = Held::State(Arc::new((selected, state)));
-            return self.put(&key, version, size, held);
-        }
-        self.remember_known(&key, version, Arc::new(selected.known(&state)));
-    }
-
-    /// Remembers what the client of a watch knows.
-    pub fn remember_known(&self, key: &str, version: u64, known: Arc<Known>) {
-        let size = known_bytes(&known);
-        if size <= LIST_BYTES_MAX {
-            self.put(key, version, size, Held::Known(known));
-        }
-    }
-
-    fn put(&self, key: &str, version: u64, size: usize, held: Held) {
-        let key = self.own(key);
-        let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
-        // The first one stays: a later one may have changes that the first client has not seen.
-        if lists
-            .iter()
-            .any(|other| other.key == key && other.version == version)
-        {
-            return;
-        }
-        lists.push_back(Listed {
-            key,
-            version,
-            size,
-            held,
+impl List {
+    /// Begins a list of objects. `version` is the state's, from which a watch continues.
+    pub fn of_objects(kind: &Kind, version: u64) -> Self {
+        let head = json!({
+            "kind": format!("{}List", kind.kind),
+            "apiVersion": kind.api_version(),
         });
-        let mut all: usize = lists.iter().map(|list| list.size).sum();
-        while lists.len() > LISTS_MAX || all > LISTS_BYTES_MAX {
-            all -= lists.pop_front().map_or(all, |list| list.size);
-        }
+        Self::begin(&head, "items", None, version)
     }
 
-    /// Returns the state that the first page of a list was made of.
-    fn state(&self, key: &str, version: u64) -> Option<Arc<(Selected, State)>> {
-        let key = self.own(key);
-        let lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut lists = lists.iter();
-        let found = lists.find(|list| list.key == key && list.version == version);
-        match &found?.held {
-            Held::State(made_of) => Some(made_of.clone()),
-            Held::Known(_) => None,
-        }
-    }
-
-    /// Returns the list that a client knows by its version.
-    pub fn get(&self, key: &str, version: u64) -> Option<Arc<Known>> {
-        let key = self.own(key);
-        let held = {
-            let lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
-            let mut lists = lists.iter();
-            let found = lists.find(|list| list.key == key && list.version == version);
-            found?.held.clone()
+    /// Begins a table of objects.
+    pub fn of_rows(kind: &Kind, version: u64, include: Include, now: i64) -> Self {
+        let head = json!({
+            "kind": "Table",
+            "apiVersion": "meta.k8s.io/v1",
+            "columnDefinitions": table::definitions(kind.kind),
+        });
+        let rows = Rows {
+            kind: kind.kind,
+            include,
+            now,
         };
-        Some(match held {
-            Held::Known(known) => known,
-            Held::State(made_of) => {
-                let (selected, state) = made_of.as_ref();
-                Arc::new(selected.known(state))
-            }
-        })
+        Self::begin(&head, "rows", Some(rows), version)
+    }
+
+    fn begin(head: &Value, items: &str, rows: Option<Rows>, version: u64) -> Self {
+        let mut body = head.to_string().into_bytes();
+        // Goes on within the object.
+        body.pop();
+        body.extend_from_slice(format!(",\"{items}\":[").as_bytes());
+        Self {
+            body,
+            rows,
+            is_empty: true,
+            version,
+        }
+    }
+
+    /// Adds an object.
+    pub fn push(&mut self, item: Value) {
+        if !std::mem::take(&mut self.is_empty) {
+            self.body.push(b',');
+        }
+        let item = match self.rows {
+            Some(rows) => table::row(rows.kind, item, rows.include, rows.now),
+            None => item,
+        };
+        // Writing to memory does not fail.
+        let _ = serde_json::to_writer(&mut self.body, &item);
+    }
+
+    /// Ends the list, and returns the whole body. `rest` is the token for the objects after the last
+    /// one, if there are any.
+    pub fn finish(mut self, rest: Option<&str>) -> Vec<u8> {
+        let version = self.version.to_string();
+        let metadata = match rest {
+            None => json!({"resourceVersion": version}),
+            Some(rest) => json!({"resourceVersion": version, "continue": rest}),
+        };
+        let end = format!("],\"metadata\":{metadata}}}");
+        self.body.extend_from_slice(end.as_bytes());
+        self.body
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use skep_kube::kinds;
-    use skep_proto::v1::{Meta, Service, ServiceSpec, Task, TaskState, TaskStatus};
-
     use super::*;
+    use crate::kinds;
 
-    fn pod(name: &str, version: u64, phase: &str) -> Value {
-        let metadata = json!({"name": name, "uid": name, "resourceVersion": version.to_string()});
-        json!({"kind": "Pod", "metadata": metadata, "status": {"phase": phase}})
+    fn pod(name: &str) -> Value {
+        json!({
+            "kind": "Pod",
+            "metadata": {"name": name, "labels": {"say": "\"a\\b\"\n"}},
+            "spec": {"containers": [{"name": "c"}]},
+        })
+    }
+
+    fn read(list: List) -> Value {
+        serde_json::from_slice(&list.finish(None)).unwrap()
     }
 
     #[test]
-    fn a_new_version_alone_is_no_change() {
-        let digest = |pod: Value| known(&[pod]).into_values().next().unwrap().digest;
+    fn a_list_is_the_json_of_its_objects() {
+        let kind = kinds::named("Pod").unwrap();
+        let mut list = List::of_objects(kind, 7);
+        let empty = read(List::of_objects(kind, 7));
+        assert_eq!(empty["items"], json!([]));
+        let mut page = List::of_objects(kind, 7);
+        page.push(pod("a"));
+        let page: Value = serde_json::from_slice(&page.finish(Some("x"))).unwrap();
+        let metadata = json!({"resourceVersion": "7", "continue": "x"});
+        assert_eq!(page["metadata"], metadata);
+        list.push(pod("a"));
+        list.push(pod("b"));
         assert_eq!(
-            digest(pod("a", 1, "Running")),
-            digest(pod("a", 2, "Running"))
-        );
-        assert_ne!(
-            digest(pod("a", 1, "Running")),
-            digest(pod("a", 1, "Failed"))
-        );
-    }
-
-    fn pods(labels: &str) -> Selected {
-        Selected {
-            key: format!("pods {labels}"),
-            kind: kinds::named("Pod").unwrap(),
-            space: String::new(),
-            labels: Labels::parse(labels).unwrap(),
-            fields: Fields::default(),
-        }
-    }
-
-    /// Returns a swarm with two services of some tasks each.
-    fn state(version: u64, tasks: u64) -> State {
-        let meta = |id: String| {
-            Some(Meta {
-                id,
-                ..Meta::default()
+            read(list),
+            json!({
+                "kind": "PodList",
+                "apiVersion": "v1",
+                "metadata": {"resourceVersion": "7"},
+                "items": [pod("a"), pod("b")],
             })
-        };
-        let mut state = State {
-            version,
-            ..State::default()
-        };
-        for name in ["web", "db"] {
-            state.services.push(Service {
-                meta: meta(name.to_owned()),
-                spec: Some(ServiceSpec {
-                    name: name.to_owned(),
-                    ..ServiceSpec::default()
-                }),
-                ..Service::default()
-            });
-            let task = |slot| Task {
-                meta: meta(format!("{name}{slot}")),
-                slot,
-                status: Some(TaskStatus {
-                    state: TaskState::Running.into(),
-                    ..TaskStatus::default()
-                }),
-                desired: TaskState::Running.into(),
-                ..Task::default()
-            };
-            state
-                .tasks
-                .insert(name.to_owned(), (1..=tasks).map(task).collect());
-        }
-        state
+        );
     }
 
     #[test]
-    fn a_table_of_pods_is_made_of_as_much_as_it_shows() {
-        let (selected, state) = (pods("app=web"), state(7, 3));
-        let mut rows = Vec::new();
-        selected.each(&state, Detail::Row, ("", ""), &mut |pod| {
-            rows.push(pod);
-            ControlFlow::Continue(())
-        });
-        let whole = selected.objects(&state);
-        assert_eq!((rows.len(), whole.len()), (3, 3));
-        for include in [Include::None, Include::Metadata] {
-            let table = |items| table("Pod", items, include, 0, true);
-            assert_eq!(table(&rows), table(&whole));
+    fn a_table_is_the_one_that_a_watch_begins_with() {
+        let kind = kinds::named("Pod").unwrap();
+        let items = [pod("a"), pod("b")];
+        for include in [Include::None, Include::Metadata, Include::Object] {
+            let mut list = List::of_rows(kind, 7, include, 5);
+            items.iter().cloned().for_each(|item| list.push(item));
+            let mut wanted = table::table("Pod", &items, include, 5, true);
+            wanted["metadata"] = json!({"resourceVersion": "7"});
+            assert_eq!(read(list), wanted);
         }
-        let names: Vec<&str> = whole
-            .iter()
-            .map(|pod| text(pod, "/metadata/name"))
-            .collect();
-        assert!(names.is_sorted(), "{names:?}");
-        let found = view::find("Pod", &state, "default", names[1]);
-        assert_eq!(found.as_ref(), Some(&whole[1]));
-    }
-
-    #[test]
-    fn recent_lists_are_found_by_their_version_and_the_oldest_are_forgotten() {
-        let recent = Recent::default();
-        for version in 0..u64::try_from(LISTS_MAX).unwrap() + 1 {
-            recent.remember(pods(""), state(version, 2));
-        }
-        assert!(recent.get("pods ", 0).is_none());
-        let known = recent.get("pods ", 1).unwrap();
-        assert_eq!(known.len(), 4);
-        let whole = pods("").objects(&state(1, 2));
-        assert_eq!(known[&key(&whole[0])].digest, digest(&whole[0]));
-        assert!(recent.get("pods app=web", 1).is_none());
-        let other = recent.of("other".to_owned());
-        assert!(other.get("pods ", 1).is_none() && other.state("pods ", 1).is_none());
-
-        // Of long lists, fewer are kept.
-        for version in 100..112 {
-            recent.remember(pods(""), state(version, 10_000));
-        }
-        assert!(recent.get("pods ", 100).is_none() && recent.get("pods ", 1).is_none());
-        assert!(recent.get("pods ", 111).is_some());
     }
 }

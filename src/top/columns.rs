@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use skep_proto::names::Words;
 use skep_proto::v1::{Availability, NodeState, TaskState};
+use skep_proto::human;
 
 use super::gauges::{STEPS, cpus};
 use super::line::{GAP, Line, Side, Tone};
 use super::swarm::{Host, Service, Swarm, Task};
-use crate::ui::human;
 
 const UNKNOWN: &str = "--";
 
@@ -430,9 +430,10 @@ pub(super) fn ordered(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use crate::ui::table::natural;
-    use proptest::prelude::*;
 
     #[test]
     fn narrow_screens_have_the_most_important_columns() {

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 
 use skep_proto::v1::LoadRequest;
+use skep_proto::human;
 
 use super::columns::{Row, age, bytes, cpu_share, curve, task_state};
 use super::gauges::{STEP_NS, STEPS};
 use super::line::{Line, Tone, wrap};
 use super::swarm::{Swarm, Task};
-use crate::ui::human;
 use crate::ui::plain::one_line;
 
 /// Maximum log lines kept.

@@ -8,10 +8,10 @@ use skep_proto::{Code, Result};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
+use skep_client::{Client, Follower, managers};
 
 use super::gauges::{STEP_NS, STEPS};
 use super::screen::News;
-use crate::client::{Client, Follower, managers};
 
 /// Polling interval for the managers' reachability, which has no events.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);

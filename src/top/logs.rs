@@ -6,11 +6,11 @@ use skep_proto::Result;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogSource, LogStream, LogsRequest, LogsResponse};
 use tokio::sync::mpsc::Sender;
+use skep_client::Client;
 
 use super::detail::LogLine;
 use super::line::Tone;
 use super::screen::News;
-use crate::client::Client;
 
 /// Number of earlier log lines to request per task.
 const TAIL: u64 = 200;

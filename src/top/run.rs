@@ -11,11 +11,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval, sleep_until};
+use skep_client::Client;
 
 use super::line::Look;
 use super::screen::{Ask, News, Screen};
 use super::{feed, logs};
-use crate::client::Client;
 use crate::ui::Ui;
 use crate::ui::full::Full;
 
@@ -154,7 +154,7 @@ impl Session {
                     News::Done(format!("Scales to {replicas}."))
                 }
                 Ok(response) => News::Refused(
-                    crate::terms::Terms::flags([]).warning("", &response.warnings.join("; ")),
+                    skep_client::terms::Terms::flags([]).warning("", &response.warnings.join("; ")),
                 ),
                 Err(error) if error.hint.is_empty() => News::Refused(error.to_string()),
                 Err(error) => News::Refused(format!("{error} ({})", error.hint)),

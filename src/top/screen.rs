@@ -2,6 +2,8 @@
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use skep_proto::v1::{LoadRequest, LoadResponse};
+use skep_client::Changes;
+use skep_proto::human;
 
 use super::columns::{Field, Row};
 use super::detail::{About, Detail, LogLine};
@@ -9,8 +11,6 @@ use super::gauges::cpus;
 use super::line::{Line, Tone, width};
 use super::list::{List, Of};
 use super::swarm::Swarm;
-use crate::client::Changes;
-use crate::ui::human;
 
 /// Maximum digits of a number of replicas, and characters of a filter.
 const DIGITS_MAX: usize = 9;

@@ -7,9 +7,9 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State as UpdateState;
 use skep_proto::v1::{self, Availability, NodeState, TaskState, Verdict};
+use skep_client::{Changes, Current, Part, Scope, Tasks, current};
 
 use super::gauges::Gauges;
-use crate::client::{Changes, Current, Part, Scope, Tasks, current};
 
 /// Host, as the screen shows it.
 #[derive(Debug, Clone, PartialEq)]

@@ -8,12 +8,12 @@ use skep_proto::v1::{
     NodeState, NodeStatus, Refusal, Replicated, Service, ServiceSpec, Task, TaskSpec, TaskState,
     TaskStatus, Verdict, service_spec,
 };
+use skep_client::{Changes, Part, Scope, Tasks};
 
 use super::detail::LogLine;
 use super::gauges::STEP_NS;
 use super::line::Tone;
 use super::screen::{Ask, News, Screen};
-use crate::client::{Changes, Part, Scope, Tasks};
 
 const NOW: i64 = 1_767_225_600_000_000_000;
 

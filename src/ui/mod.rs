@@ -4,7 +4,6 @@
 //! Invariant: depends on no command and no server, so that every command can use it.
 
 pub mod full;
-pub mod human;
 pub mod plain;
 pub mod progress;
 mod screen;
@@ -13,14 +12,17 @@ pub mod table;
 pub mod terminal;
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use skep_proto::Error;
+use skep_client::terms::Terms;
 
-use crate::terms::Terms;
 use plain::plain;
 pub use progress::Progress;
+
+pub use crate::compat::ui::*;
 use screen::Style;
 
 /// Condition for colouring the output.
@@ -252,7 +254,7 @@ struct Buffer(Arc<Mutex<Vec<u8>>>);
 
 impl Buffer {
     fn text(&self) -> String {
-        let bytes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = self.0.lock();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 }
@@ -261,7 +263,6 @@ impl Write for Buffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .extend_from_slice(bytes);
         Ok(bytes.len())
     }
@@ -273,8 +274,9 @@ impl Write for Buffer {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::Code;
+
+    use super::*;
 
     #[test]
     fn data_goes_to_stdout_and_all_else_to_stderr() {

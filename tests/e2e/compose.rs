@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use skep::stack::{self, Disk, Files, Options};
+use skep_compose::{self as stack, Disk, Files, Options};
 use skep_proto::v1::ContainerSpec;
 
 use crate::clients::bounded;
@@ -166,7 +166,7 @@ fn differences(shell: &Shell, program: &Path) -> Result<Vec<String>, String> {
 #[test]
 fn generated_projects_are_read_as_docker_compose_reads_them() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut install = Command::new(root.join("deploy/conda-forge"));
+    let mut install = Command::new(root.join("deploy/dev/conda-forge"));
     install.arg("docker-compose");
     let installed = Said::of(install);
     installed.expect_ok("installing Docker Compose");

@@ -9,7 +9,9 @@ use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
-use std::sync::{Condvar, LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::view::CONVERGE;
 use crate::wait::eventually;
@@ -29,12 +31,12 @@ struct Place(usize);
 
 impl Place {
     fn take() -> Self {
-        let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free = FREE.lock();
         loop {
             if let Some(place) = free.pop() {
                 return Self(place);
             }
-            free = LET_GO.wait(free).unwrap_or_else(PoisonError::into_inner);
+            LET_GO.wait(&mut free);
         }
     }
 
@@ -51,7 +53,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free = FREE.lock();
         free.push(self.0);
         LET_GO.notify_one();
     }
@@ -384,7 +386,7 @@ impl Lab {
 
     /// Returns the answer of `deploy/lab` to `what` about `host`, which never changes.
     pub fn named(&self, what: &'static str, host: usize) -> String {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         let name = names
             .entry((what, host))
             .or_insert_with(|| self.run(&[what, &host.to_string()]));

@@ -4,9 +4,11 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::lab::Lab;
 use crate::view::CONVERGE;
@@ -99,7 +101,7 @@ impl Load {
                         Ok(page) if page.ends_with(&seen) => {
                             answered.fetch_add(1, Ordering::Relaxed);
                         }
-                        other => lost.lock().unwrap().push(format!("{at:?}: {other:?}")),
+                        other => lost.lock().push(format!("{at:?}: {other:?}")),
                     }
                     std::thread::sleep(PAUSE);
                 }
@@ -109,7 +111,7 @@ impl Load {
     }
 
     fn lost(&self) -> usize {
-        self.lost.lock().unwrap().len()
+        self.lost.lock().len()
     }
 
     /// Returns the number of answered requests. Panics if one was lost.
@@ -119,7 +121,7 @@ impl Load {
         for client in self.clients {
             client.join().unwrap();
         }
-        let lost = self.lost.lock().unwrap().clone();
+        let lost = self.lost.lock().clone();
         let answered = self.answered.load(Ordering::Relaxed);
         assert!(lost.is_empty(), "{} of {answered}: {lost:#?}", lost.len());
         answered

@@ -2,8 +2,10 @@
 
 use std::io::{Read, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::lab::{IMAGE, Lab, skep_binary};
 use crate::wait::eventually;
@@ -38,7 +40,7 @@ impl Terminal {
         std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             while let Ok(length @ 1..) = out.read(&mut buffer) {
-                into.lock().unwrap().extend_from_slice(&buffer[..length]);
+                into.lock().extend_from_slice(&buffer[..length]);
             }
         });
         let mut terminal = Self {
@@ -60,7 +62,7 @@ impl Terminal {
     #[track_caller]
     fn until(&mut self, text: &str) -> String {
         let (before, end) = eventually(DEADLINE, &format!("{text:?} is shown"), || {
-            let shown = self.shown.lock().unwrap();
+            let shown = self.shown.lock();
             let new = &shown[self.seen..];
             let at = new.windows(text.len()).position(|w| w == text.as_bytes());
             let found = at.map(|at| (String::from_utf8_lossy(&new[..at]).into_owned(), at));

@@ -27,12 +27,12 @@ enum Way {
     KillBoth,
 }
 
-/// Returns a binary of the older release (`deploy/older`); `None`, with a warning, without one.
+/// Returns a binary of the older release (`deploy/dev/older`); `None`, with a warning, without one.
 fn older() -> Option<String> {
     let binary = std::env::var("SKEP_OLDER_BIN").ok();
     let binary = binary.filter(|path| !path.is_empty());
     if binary.is_none() {
-        eprintln!("NOT RUN: SKEP_OLDER_BIN names no binary: deploy/older makes one");
+        eprintln!("NOT RUN: SKEP_OLDER_BIN names no binary: deploy/dev/older makes one");
     }
     binary
 }

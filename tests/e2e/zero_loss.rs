@@ -4,9 +4,11 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::lab::{IMAGE, Lab};
 use crate::view::{CONVERGE, TaskRow};
@@ -50,12 +52,12 @@ impl Load {
                 while !end.load(Ordering::Relaxed) {
                     turn += 1;
                     let host = {
-                        let hosts = hosts.lock().unwrap();
+                        let hosts = hosts.lock();
                         hosts[turn % hosts.len()]
                     };
                     match get(host) {
                         Ok(()) => drop(answered.fetch_add(1, Ordering::Relaxed)),
-                        Err(why) => lost.lock().unwrap().push(format!("{host}: {why}")),
+                        Err(why) => lost.lock().push(format!("{host}: {why}")),
                     }
                     std::thread::sleep(PAUSE);
                 }
@@ -68,7 +70,7 @@ impl Load {
     fn point_at(&self, hosts: Vec<SocketAddr>) {
         // Like a load balancer, keeps the last backends if the new list is empty.
         if !hosts.is_empty() {
-            *self.hosts.lock().unwrap() = hosts;
+            *self.hosts.lock() = hosts;
         }
     }
 
@@ -77,7 +79,7 @@ impl Load {
         for client in self.clients {
             client.join().unwrap();
         }
-        let lost = self.lost.lock().unwrap().clone();
+        let lost = self.lost.lock().clone();
         (self.answered.load(Ordering::Relaxed), lost)
     }
 }

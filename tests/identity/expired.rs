@@ -11,7 +11,7 @@ const SECOND_NS: i64 = 1_000_000_000;
 
 impl Single {
     fn patch(&self, patch: NodePatch) {
-        let mut held = self.world.lock().unwrap();
+        let mut held = self.world.lock();
         let mut world = World::clone(&held);
         world.apply(&Transaction {
             at_ns: now_ns(),

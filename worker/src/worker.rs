@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_proto::v1::{ManagerPeer, NodeDescription, Notice};
 use skep_proto::{Code, Error, Result, host};
 use tokio::net::TcpListener;
@@ -313,7 +314,6 @@ impl Worker {
     pub fn notices(&self) -> Option<mpsc::Receiver<Notice>> {
         self.notices
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .take()
     }
 

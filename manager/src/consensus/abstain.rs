@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::v1::RaftLogId;
 use skep_proto::{Result, host};
 use tokio::sync::{Notify, watch};
@@ -128,7 +129,6 @@ impl Eligibility {
     fn positions(&self) -> MutexGuard<'_, BTreeMap<RaftId, LogId>> {
         self.acknowledged
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) struct Core {
     pub evidence: Arc<Evidence>,
     pub eligibility: Arc<Eligibility>,
     pub disk: Disk,
-    pub history: std::sync::Mutex<History>,
+    pub history: parking_lot::Mutex<History>,
     /// This manager's report, which its links carry.
     pub report: watch::Sender<RaftReport>,
     /// Last report of each other member; kept when its link ends.

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
@@ -176,7 +175,7 @@ impl Core {
 
     /// Assesses all members from this manager's own observations.
     pub(super) fn assess(&self) -> Assessment {
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         let (me, now) = (self.me.raft_id, Instant::now());
         let metrics = self.metrics().borrow_watched().clone();
         let group = metrics.membership_config.membership();

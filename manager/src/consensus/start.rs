@@ -160,7 +160,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
         evidence,
         eligibility,
         disk: disk::Disk::default(),
-        history: std::sync::Mutex::default(),
+        history: parking_lot::Mutex::default(),
         report: watch::Sender::default(),
         reports: watch::Sender::default(),
         leadership: watch::Sender::default(),

@@ -5,8 +5,9 @@
 //! has read it.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use skep_proto::Result;
 use tokio::sync::Notify;
@@ -84,7 +85,7 @@ impl Backlog {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Unread> {
-        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unread.lock()
     }
 }
 

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -21,6 +22,7 @@ use tokio::sync::broadcast;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Server};
+use skep_core::testing::spec;
 
 use super::*;
 use crate::audit::AuditLog;
@@ -28,7 +30,6 @@ use crate::clock::now_ns;
 use crate::identity::{Csr, FoundOptions, Founding, RootAuthority, Subject, found};
 use crate::seam::{Follow, Leader, Leadership, Write};
 use crate::state::{Applied, Seed, World};
-use skep_core::testing::spec;
 
 mod first_format;
 mod forward;
@@ -54,7 +55,7 @@ struct Memory {
 
 impl Memory {
     fn commit(&self, request: &WriteRequest) -> Result<WriteResponse> {
-        let mut world = self.world.lock().unwrap();
+        let mut world = self.world.lock();
         let now = now_ns();
         let execution = execute(&world, request, now, Seed(world.version() + 1))?;
         let applied = world.apply(&Transaction {
@@ -69,7 +70,7 @@ impl Memory {
 
 impl Follow for Memory {
     fn world(&self) -> Arc<World> {
-        Arc::new(self.world.lock().unwrap().clone())
+        Arc::new(self.world.lock().clone())
     }
 
     fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
@@ -94,8 +95,8 @@ impl Follow for Memory {
 
 impl Write for Memory {
     fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
-        self.written.lock().unwrap().push(request.clone());
-        let mut taken = self.taken.lock().unwrap();
+        self.written.lock().push(request.clone());
+        let mut taken = self.taken.lock();
         if *taken > 0 {
             *taken -= 1;
             return Box::pin(async { Err(Error::new(Code::Exists, "taken").at("name")) });
@@ -120,7 +121,7 @@ impl Logs for Memory {
         request: LogsRequest,
         forwarded: bool,
     ) -> BoxFuture<'_, Result<BoxStream<'static, Result<LogsResponse>>>> {
-        self.asked_logs.lock().unwrap().push((request, forwarded));
+        self.asked_logs.lock().push((request, forwarded));
         let follow = stream::iter([Ok(LogsResponse::default())]).chain(stream::pending());
         Box::pin(async move { Ok(follow.boxed()) })
     }
@@ -148,7 +149,7 @@ impl Reaching for Memory {
 
 impl EndManager for Memory {
     fn end(&self, request: EndManagerRequest, _: Option<SocketAddr>) -> BoxFuture<'_, Result<()>> {
-        self.ended.lock().unwrap().push(request.term);
+        self.ended.lock().push(request.term);
         Box::pin(async { Ok(()) })
     }
 }
@@ -416,7 +417,7 @@ async fn a_request_without_an_id_gets_one_and_a_prepared_secret() {
         "a caller does not choose the secret"
     );
     assert_eq!(after.manager, before.manager);
-    assert_eq!(lab.memory.written.lock().unwrap()[0].request_id.len(), 25);
+    assert_eq!(lab.memory.written.lock()[0].request_id.len(), 25);
     let long = WriteRequest {
         request_id: "x".repeat(129),
         ..create("web")
@@ -520,7 +521,7 @@ async fn whoever_may_not_ask_is_refused_and_nothing_changes() {
         Code::Permission
     );
     assert_eq!(lab.memory.world().version(), before);
-    assert!(lab.memory.ended.lock().unwrap().is_empty());
+    assert!(lab.memory.ended.lock().is_empty());
     operator.write(create("web")).await.unwrap();
     let mut manager = lab.as_node("manager2", PeerRole::Manager).await;
     manager.write(internal()).await.unwrap();

@@ -3,7 +3,7 @@
 //! Every host that is not down has to count. One that is down may still forward connections, but these
 //! also pass the host of their task, which has to count in any case.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Service};
@@ -34,7 +34,6 @@ impl<'a> Counts<'a> {
     /// Returns the evidence on a service, and the host whose count is the oldest.
     pub fn evidence(&mut self, service: &Service) -> (Evidence, Option<&'a Node>) {
         let loads = self.reign.loads.lock();
-        let loads = loads.unwrap_or_else(PoisonError::into_inner);
         let world = self.world;
         let present = || world.nodes().filter(|node| node.state() != NodeState::Down);
         self.oldest = self.oldest.or_else(|| oldest(&loads, present()));

@@ -1,6 +1,5 @@
 //! Load measurements: received in workers' sessions, read by clients, and kept only by the leader.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -32,7 +31,7 @@ impl Reign {
         let is_service = |service_id: &str| world.service(service_id).is_some();
         let now_ns = self.shared.clock.now_ns();
         let left_out = |loads: &Store| loads.host(node_id).map_or(0, |host| host.left_out);
-        let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loads = self.loads.lock();
         let before = left_out(&loads);
         for reading in batch.readings.iter().take(READINGS_MAX) {
             loads.take(node_id, reading, now_ns, service_of, is_service);
@@ -50,7 +49,7 @@ impl Reign {
 
     fn read_loads(&self, request: &LoadRequest) -> Result<LoadResponse> {
         let world = self.shared.follow.world();
-        let loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        let loads = self.loads.lock();
         answer(
             &loads,
             &world,

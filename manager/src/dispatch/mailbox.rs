@@ -3,8 +3,9 @@
 //! resync.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skep_proto::v1::{LogSubscription, ReachOrder, Role};
 use tokio::sync::Notify;
 
@@ -165,7 +166,7 @@ impl Mailbox {
     /// Waits until something is pending, and takes all of it.
     pub async fn take(&self) -> Due {
         loop {
-            let due = std::mem::take(&mut *self.due.lock().unwrap_or_else(PoisonError::into_inner));
+            let due = std::mem::take(&mut *self.due.lock());
             if due != Due::default() {
                 return due;
             }
@@ -174,7 +175,7 @@ impl Mailbox {
     }
 
     fn put<T>(&self, change: impl FnOnce(&mut Due) -> T) -> T {
-        let result = change(&mut self.due.lock().unwrap_or_else(PoisonError::into_inner));
+        let result = change(&mut self.due.lock());
         self.wake.notify_one();
         result
     }

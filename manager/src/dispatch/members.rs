@@ -2,8 +2,9 @@
 //! swarm that scales its hosts remembers thousands of removed nodes.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, ManagerPeer, Managers};
 
@@ -51,7 +52,7 @@ impl Members {
 
     /// Reads the removed nodes again if the cluster is another one.
     fn known(&self, world: &World) -> MutexGuard<'_, Known> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let cluster = world.cluster();
         if known.cluster.as_ref().map(Arc::as_ptr) == cluster.map(Arc::as_ptr) {
             return known;

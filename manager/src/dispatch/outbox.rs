@@ -4,8 +4,9 @@
 //! worker. Here messages share what they have in common, down to the connection.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use http_body_util::StreamBody;
@@ -98,7 +99,7 @@ pub(super) fn outbox() -> (Outbox, Sent) {
 pub(super) fn respond(mut response: Response<Body>) -> Response<Body> {
     let sent = response.extensions_mut().remove::<Sent>();
     let messages =
-        sent.and_then(|sent| sent.0.lock().unwrap_or_else(PoisonError::into_inner).take());
+        sent.and_then(|sent| sent.0.lock().take());
     match messages {
         Some(messages) => response.map(|_| body(messages)),
         None => response,

@@ -7,9 +7,10 @@
 //! of leader, as long as the manager that relays it lives.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -62,7 +63,7 @@ impl std::fmt::Debug for Line {
 
 impl Orders {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Order>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn put(&self, id: &str, node_id: &str) -> Result<oneshot::Receiver<Line>> {

@@ -1,9 +1,10 @@
 //! Dispatcher state for one leadership term.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{NodeSeen, TaskReport, WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_proto::v1::{NetworkReport, NodeDescription};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -187,7 +188,7 @@ impl Member {
     }
 
     /// Locks the record of a refused host with this node's identity.
-    pub fn duplicate(&self) -> std::sync::MutexGuard<'_, Option<Duplicate>> {
+    pub fn duplicate(&self) -> parking_lot::MutexGuard<'_, Option<Duplicate>> {
         lock(&self.duplicate)
     }
 
@@ -400,13 +401,13 @@ impl Roster {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Arc<Member>>> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Arc<Member>>> {
         lock(&self.members)
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
+    mutex.lock()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! decisions. Only the leader has measurements.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use skep_proto::objects::Identified;
@@ -10,6 +10,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Node, PrometheusMeasure, ScaleByLoad, Service, Task, TaskState, scale_by_load::Step,
 };
+use skep_core::resolve::node_name;
 
 use super::counts::Counts;
 use super::reign::Reign;
@@ -21,7 +22,6 @@ use crate::prometheus;
 use crate::state::World;
 use crate::state::service::scaling::hold_ns;
 use crate::state::service::sleep::is_closing;
-use skep_core::resolve::node_name;
 
 /// Pause between two passes over all services that scale.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -156,7 +156,7 @@ async fn ask_all(world: &World, services: &[Arc<Service>], known: &mut BTreeMap<
 impl Reign {
     /// Returns the current resource use of the service's tasks.
     fn figures(&self, world: &World, service: &Service, prometheus: Option<f64>) -> Figures {
-        let loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        let loads = self.loads.lock();
         let now = slot(self.shared.clock.now_ns());
         let tasks = world
             .tasks_of_service(service.id())

@@ -1,9 +1,10 @@
 //! In-memory swarm for the dispatcher's tests: a real state, writes that change it as the real ones
 //! do, and real connections over loopback.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use futures_util::future::BoxFuture;
 use rcgen::{CertificateParams, KeyPair};
 use skep_proto::transport::{Credentials, DialOptions, PeerRole, Trust, accept, dial};
@@ -213,7 +214,7 @@ impl Swarm {
     }
 
     pub fn change(&self, changes: impl IntoIterator<Item = Change>) -> u64 {
-        let mut world = self.world.lock().unwrap();
+        let mut world = self.world.lock();
         let mut next = (**world).clone();
         let applied = apply(&mut next, changes);
         *world = Arc::new(next);
@@ -235,7 +236,7 @@ impl Swarm {
     }
 
     pub fn verbs(&self) -> Vec<Verb> {
-        self.verbs.lock().unwrap().clone()
+        self.verbs.lock().clone()
     }
 
     pub fn state(&self, node_id: &str) -> NodeState {
@@ -297,7 +298,7 @@ impl Swarm {
 
 impl Follow for Swarm {
     fn world(&self) -> Arc<World> {
-        self.world.lock().unwrap().clone()
+        self.world.lock().clone()
     }
 
     fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
@@ -324,7 +325,7 @@ impl Write for Swarm {
             let mut held = self.held.subscribe();
             let _ = held.wait_for(|held| !*held).await;
             let verb = request.verb.unwrap();
-            self.verbs.lock().unwrap().push(verb.clone());
+            self.verbs.lock().push(verb.clone());
             let version = self.change(self.changes_of(&verb));
             Ok(WriteResponse {
                 version,

@@ -2,9 +2,10 @@
 //! the connection and repeat their report every second, so that a change of leader loses none.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use futures_util::future::join_all;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HeldConnections, HeldService, ScaleByLoad, Service, scale_by_load::Step};
@@ -56,8 +57,7 @@ impl Reign {
     /// Queues a host's report on the connections that it holds.
     pub fn held(&self, held: HeldConnections) {
         let world = self.shared.follow.world();
-        let reports = self.asked.reports.lock();
-        let mut reports = reports.unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.asked.reports.lock();
         for service in held.services {
             let counts = match service.waited_ns {
                 ..=0 => is_new(&world, &service).is_some(),
@@ -120,8 +120,7 @@ pub(super) async fn follow(reign: Arc<Reign>) {
             () = reign.asked.more.notified() => {}
         }
         let asked = {
-            let reports = reign.asked.reports.lock();
-            let mut reports = reports.unwrap_or_else(PoisonError::into_inner);
+            let mut reports = reign.asked.reports.lock();
             std::mem::take(&mut reports.services)
         };
         join_all(asked.into_values().map(|held| reign.answer(held))).await;

@@ -3,9 +3,10 @@
 mod pinned;
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::ring::default_provider;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
@@ -58,7 +59,7 @@ fn own(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
 }
 
 fn system() -> Result<Arc<ClientConfig>, String> {
-    let mut known = SYSTEM.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = SYSTEM.lock();
     if let Some((at, config)) = &*known
         && at.elapsed() < SYSTEM_AGE_MAX
     {

@@ -2,8 +2,10 @@
 //! pushes the image, or has resolved a task's image name to it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Lifetime of a read permission for an image; the node has to start reading within it.
 const HOLDS: Duration = Duration::from_secs(3_600);
@@ -20,7 +22,7 @@ impl Grants {
         if image_id.is_empty() {
             return;
         }
-        let mut grants = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut grants = self.0.lock();
         if grants.len() >= GRANTS_MAX {
             grants.retain(|_, until| *until > now);
         }
@@ -35,7 +37,7 @@ impl Grants {
 
     /// Whether the node may read an image with one of these ids.
     pub fn cover(&self, node_id: &str, image_ids: &[String], now: Instant) -> bool {
-        let grants = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let grants = self.0.lock();
         image_ids.iter().any(|id| {
             let until = grants.get(&(node_id.to_owned(), id.clone()));
             until.is_some_and(|until| *until > now)

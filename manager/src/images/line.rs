@@ -3,9 +3,10 @@
 //! thousands of nodes at once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_proto::companions;
 use skep_proto::v1::{Service, Task, TaskState};
 
@@ -81,7 +82,7 @@ impl Lines {
             companion.to_owned(),
         );
         // Locked until the end, so that nodes that ask at the same time wait for one new line.
-        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.0.lock();
         // A node that is not in the line got its task later. All such nodes would be sent to the same
         // predecessor, so a new line is made.
         if let Some((until, line)) = lines.get(&key)

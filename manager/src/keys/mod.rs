@@ -12,8 +12,9 @@ mod file;
 mod follow;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use arc_swap::ArcSwap;
 use skep_proto::seal::{Key, KeyId, name};
 use skep_proto::unlock::UnlockKey;
@@ -264,8 +265,8 @@ impl ManagerKeys {
         Ok(())
     }
 
-    fn held(&self) -> std::sync::MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn held(&self) -> parking_lot::MutexGuard<'_, Held> {
+        self.held.lock()
     }
 }
 

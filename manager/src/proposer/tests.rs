@@ -1,9 +1,10 @@
 //! Tests the proposer over a one-member consensus that can be blocked and can fail.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use futures_util::future::BoxFuture;
 use prost::Message;
 use skep_proto::objects::Identified;
@@ -71,13 +72,13 @@ impl Alone {
     }
 
     fn services(&self) -> usize {
-        self.world.lock().unwrap().service_count()
+        self.world.lock().service_count()
     }
 }
 
 impl Follow for Alone {
     fn world(&self) -> Arc<World> {
-        self.world.lock().unwrap().clone()
+        self.world.lock().clone()
     }
 
     fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
@@ -89,12 +90,12 @@ impl Follow for Alone {
     }
 
     fn fresh_world(&self, _: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        let elsewhere = self.elsewhere.lock().unwrap().clone();
+        let elsewhere = self.elsewhere.lock().clone();
         Box::pin(async { elsewhere.unwrap_or_else(|| Ok(self.world())) })
     }
 
     fn levels(&self) -> BTreeMap<u64, u32> {
-        self.levels.lock().unwrap().clone()
+        self.levels.lock().clone()
     }
 }
 
@@ -102,7 +103,7 @@ impl Propose for Alone {
     fn propose(&self, transaction: Transaction, _: u64) -> BoxFuture<'_, Result<Arc<Applied>>> {
         Box::pin(async move {
             self.gate.acquire().await.unwrap().forget();
-            if let Some(error) = self.failures.lock().unwrap().pop_front() {
+            if let Some(error) = self.failures.lock().pop_front() {
                 return Err(error);
             }
             // Like consensus, refuses entries that fit into no message.
@@ -111,8 +112,8 @@ impl Propose for Alone {
             }
             let mut world = (*self.world()).clone();
             let applied = Arc::new(world.apply(&transaction));
-            *self.world.lock().unwrap() = Arc::new(world);
-            self.entries.lock().unwrap().push(transaction);
+            *self.world.lock() = Arc::new(world);
+            self.entries.lock().push(transaction);
             let _ = self.applied.send(applied.clone());
             Ok(applied)
         })
@@ -188,13 +189,13 @@ async fn what_an_older_manager_does_not_know_waits_for_its_upgrade() {
             verb: Some(Verb::RaiseLevel(RaiseLevel { level: LEVEL })),
             ..WriteRequest::default()
         };
-        *alone.levels.lock().unwrap() = [(1, LEVEL), (2, LEVEL - 1)].into();
+        *alone.levels.lock() = [(1, LEVEL), (2, LEVEL - 1)].into();
         let refused = proposer.write(raise(), soon()).await.unwrap_err();
         assert_eq!(refused.code(), Code::Precondition);
         assert!(refused.message.contains("(older)"), "{refused}");
         assert_eq!(alone.world().level(), 1);
         if leads {
-            *alone.levels.lock().unwrap() = [(1, LEVEL), (2, LEVEL)].into();
+            *alone.levels.lock() = [(1, LEVEL), (2, LEVEL)].into();
             proposer.write(raise(), soon()).await.unwrap();
             assert_eq!(alone.world().level(), LEVEL);
         }
@@ -232,7 +233,7 @@ async fn requests_that_wait_together_share_an_entry_and_keep_versions_of_their_o
     versions.dedup();
     assert_eq!(versions.len(), 20, "each request has a version of its own");
     assert_eq!(alone.services(), 20);
-    let entries = alone.entries.lock().unwrap().len();
+    let entries = alone.entries.lock().len();
     assert!(entries <= 3, "{entries} entries for 20 requests");
     let world = alone.world();
     for service in world.services() {
@@ -246,7 +247,6 @@ async fn an_entry_that_was_not_committed_is_asked_for_again() {
     alone
         .failures
         .lock()
-        .unwrap()
         .push_back(Error::unavailable("the disk was slow"));
     let (proposer, _shutdown) = proposer(&alone);
     proposer.write(create("r1", "web"), soon()).await.unwrap();
@@ -328,7 +328,7 @@ async fn a_deposed_leader_answers_nothing_from_its_old_state() {
     let mut newer = (*alone.world()).clone();
     newer.apply(&Transaction::default());
     for elsewhere in [Err(Error::unavailable("no quorum")), Ok(Arc::new(newer))] {
-        *alone.elsewhere.lock().unwrap() = Some(elsewhere);
+        *alone.elsewhere.lock() = Some(elsewhere);
         // A refusal, and a remembered response.
         for request_id in ["r2", "r1"] {
             let deadline = Instant::now() + Duration::from_millis(100);
@@ -337,6 +337,6 @@ async fn a_deposed_leader_answers_nothing_from_its_old_state() {
         }
     }
     // A committed entry needs no further confirmation.
-    *alone.elsewhere.lock().unwrap() = Some(Err(Error::internal("not to be asked")));
+    *alone.elsewhere.lock() = Some(Err(Error::internal("not to be asked")));
     proposer.write(create("r3", "db"), soon()).await.unwrap();
 }

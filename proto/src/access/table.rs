@@ -1,7 +1,6 @@
 //! All gRPC methods, with the callers that they admit and their limits.
 
 use Who::{Administrators, Anyone, Deployers, Managers, Nodes, Operators, Socket, Viewers};
-
 use crate::transport::{Caller, PeerRole};
 use crate::v1::ContextRole;
 use crate::{Error, Result};
@@ -134,7 +133,7 @@ pub const METHODS: &[Method] = &[
     // A manager offers each volume to one node, for one reading.
     row("/skep.v1.VolumePeer/Read", Nodes, KIB, 64, 20),
 
-    // The rule of the verb, or of the way into a container, may ask for more (`core/src/rights`).
+    // The rule of the verb, or of the way into a container, may ask for more (`manager/core/src/rights`).
     row("/skep.v1.Control/Write", Deployers, 8 * MIB, 4_096, 0),
     row("/skep.v1.Control/Plan", Deployers, 8 * MIB, 64, 0),
     row("/skep.v1.Control/Check", Deployers, 8 * MIB, 64, 0),

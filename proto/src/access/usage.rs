@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
+
+use parking_lot::Mutex;
 
 use super::table::Method;
 use crate::transport::{Caller, network};
@@ -59,7 +61,7 @@ pub(super) struct Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        let mut calls = self.usage.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.usage.0.lock();
         if let Some(used) = calls.all.get_mut(&self.key) {
             used.open = used.open.saturating_sub(1);
         }
@@ -69,7 +71,7 @@ impl Drop for Open {
 impl Usage {
     /// Counts a call, or refuses it if over a limit. `caller` must not be a manager or local.
     pub fn begin(&self, method: &'static Method, caller: &Caller, now: Instant) -> Result<Open> {
-        let mut calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.0.lock();
         calls.prune(now);
         let key = match caller {
             Caller::Certified(peer, _) => Key::Name(peer.node_id.clone(), method.path),
@@ -187,7 +189,7 @@ mod tests {
         for n in 0..10_000u32 {
             let _ = usage.begin(method, &from(n.to_be_bytes()), now);
         }
-        let calls = usage.0.lock().unwrap();
+        let calls = usage.0.lock();
         assert!(calls.all.len() <= SOURCES_MAX + 1, "{}", calls.all.len());
     }
 }

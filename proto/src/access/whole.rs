@@ -4,10 +4,11 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use bytes::Bytes;
 use http::{HeaderMap, Response, response};
 use http_body::{Body as _, Frame};
@@ -30,7 +31,7 @@ pub(super) struct Sent(Arc<Mutex<Option<Vec<u8>>>>);
 
 impl Sent {
     fn add(&self, data: &[u8]) {
-        let mut copy = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut copy = self.0.lock();
         match copy.as_mut() {
             Some(copy) if copy.len() + data.len() <= COPY_BYTES_MAX => copy.extend(data),
             _ => *copy = None,
@@ -39,7 +40,7 @@ impl Sent {
 
     /// Returns the body to send again, unless it is too long.
     pub fn again(&self) -> Option<Body> {
-        let copy = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let copy = self.0.lock();
         let data = Bytes::from(copy.clone()?);
         Some(Body::new(Frames([Frame::data(data)].into())))
     }

@@ -1,8 +1,9 @@
 //! TLS certificate, key and trusted roots of a node, replaceable at any time.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use arc_swap::ArcSwap;
 use rustls::client::{Resumption, Tls12Resumption};
 use rustls::crypto::ring::{Ticketer, default_provider};
@@ -109,8 +110,7 @@ impl Credentials {
         let material = self.0.load();
         let mut known = material
             .known
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         if let Some(client) = known.get(addr) {
             return client.clone();
         }

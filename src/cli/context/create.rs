@@ -3,9 +3,9 @@
 use skep_proto::names::Words;
 use skep_proto::v1::{ContextRole, IssueOperatorRequest};
 use skep_proto::{Code, Error};
+use skep_client::{Bundle, Contexts};
 
 use crate::cli::{CommandResult, Session, parse};
-use crate::client::{Bundle, Contexts};
 use crate::ui::Ui;
 
 /// Create a certificate for operating this swarm from another host

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap_complete::ArgValueCandidates;
 use skep_proto::Error;
+use skep_client::{Contexts, write_private, write_secret};
 
 use crate::cli::{CommandResult, completion};
-use crate::client::{Contexts, write_private, write_secret};
 use crate::ui::Ui;
 
 /// Export a context to a file that another host can import

@@ -4,9 +4,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use skep_proto::{Error, Result};
+use skep_client::{Contexts, parse_bundle};
 
 use crate::cli::CommandResult;
-use crate::client::{Contexts, parse_bundle};
 use crate::ui::Ui;
 
 /// Maximum size of an imported file, bytes.

@@ -6,11 +6,12 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::transport::Peer;
 use skep_proto::v1::ContextGrant;
+use skep_client::{Bundle, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET};
+use skep_proto::human;
 
 use crate::cli::{CommandResult, Session};
-use crate::client::{Bundle, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET};
 use crate::format::{Column, Listing};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Timeout for this host's manager to say who else has a context.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -2,10 +2,10 @@
 
 use clap_complete::ArgValueCandidates;
 use skep_proto::Code;
+use skep_client::Contexts;
 
 use crate::cli::each::Each;
 use crate::cli::{CommandResult, completion};
-use crate::client::Contexts;
 use crate::ui::Ui;
 
 /// Remove contexts from this host; `skep context revoke` ends their rights

@@ -1,9 +1,9 @@
 //! `skep context use`
 
 use clap_complete::ArgValueCandidates;
+use skep_client::Contexts;
 
 use crate::cli::{CommandResult, completion};
-use crate::client::Contexts;
 use crate::ui::Ui;
 
 /// Set the current context

@@ -14,10 +14,11 @@ use skep_proto::v1::{Event, Node, Service, Task, WatchRequest};
 use skep_proto::{Code, Error, Result};
 use tokio::time::Instant;
 use tonic::Streaming;
+use skep_client::{Client, term};
+use skep_proto::human;
 
 use super::{CommandError, CommandResult, Exit, parse};
-use crate::client::{Client, term};
-use crate::ui::{Progress, Ui, human};
+use crate::ui::{Progress, Ui};
 use job::JobView;
 use update::UpdateProgress;
 use view::View;

@@ -7,10 +7,10 @@ use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Task};
 use tokio::time::Instant;
+use skep_client::Client;
 
 use super::{LOOK_INTERVAL, hints, look};
 use crate::cli::{CommandError, Exit};
-use crate::client::Client;
 use crate::ui::Progress;
 
 /// Maximum tasks shown by name.

@@ -7,9 +7,9 @@ mod partition;
 use std::time::Duration;
 
 use skep_proto::{Error, Result};
+use skep_client::Client;
 
 use super::{CommandResult, Session};
-use crate::client::Client;
 use crate::drill::Manager;
 use crate::ui::Ui;
 

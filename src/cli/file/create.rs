@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateFile, FileSpec};
+use skep_compose::parse::{self, Pair};
 
 use super::{FileKind, data};
 use crate::cli::{CommandResult, Session};
-use crate::parse::{self, Pair};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]

@@ -5,12 +5,13 @@ use std::marker::PhantomData;
 
 use clap_complete::ArgValueCandidates;
 use skep_proto::v1::{Kind, Object};
+use skep_docker::json;
+use skep_proto::human;
 
 use super::{FileKind, StoredFile};
 use crate::cli::inspect::{Format, each, print_found};
 use crate::cli::{CommandResult, Session};
-use crate::json;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 #[derive(Debug, clap::Args)]
 #[command(about = format!("Show all about {}s", K::WORD))]

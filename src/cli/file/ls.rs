@@ -3,12 +3,12 @@
 use std::marker::PhantomData;
 
 use skep_proto::v1::{FilterTerm, Kind};
+use skep_proto::human;
 
 use super::{FileKind, StoredFile};
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
-use crate::ui::human;
 use crate::ui::table::natural;
 
 #[derive(Debug, clap::Args)]

@@ -7,11 +7,11 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::Error;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, UpdateFile};
+use skep_compose::parse::{self, Pair};
 
 use super::{FileKind, StoredFile, data};
 use crate::cli::converge::{Waiting, converge};
 use crate::cli::{CommandError, CommandResult, Session};
-use crate::parse::{self, Pair};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]

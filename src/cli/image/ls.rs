@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::v1::{HeldImage, NodeImages};
+use skep_proto::human;
 
 use super::{held, short};
 use crate::cli::{CommandResult, Session};
 use crate::format::{Column, Listing};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// List images on the nodes, and how many nodes lack each
 #[derive(Debug, clap::Args)]

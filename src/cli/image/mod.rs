@@ -7,9 +7,9 @@ mod push;
 use futures_util::TryStreamExt;
 use skep_proto::v1::{ListImagesRequest, NodeImages};
 use skep_proto::{Error, Result};
+use skep_client::Client;
 
 use super::{CommandResult, Session};
-use crate::client::Client;
 use crate::ui::Ui;
 use crate::ui::table::natural;
 

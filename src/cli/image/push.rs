@@ -6,9 +6,10 @@ use std::time::Duration;
 use clap_complete::ArgValueCandidates;
 use skep_proto::v1::{PushImageRequest, TakenImage};
 use skep_proto::{Code, Error};
+use skep_proto::human;
 
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Push an image from this host's engine to the other nodes, without a registry
 ///

@@ -3,15 +3,15 @@
 use skep_proto::Result;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateFile, CreateNetwork, CreateService, Kind, object};
+use skep_client::Client;
+use skep_docker::import::plan::{ExistingNames, Plan, plan};
+use skep_docker::import::takeover::subnets::Subnets;
 
 use super::swarm::DockerSwarm;
 use super::volumes::{Present, Volumes};
 use crate::cli::file::StoredFile;
 use crate::cli::node::change;
 use crate::cli::{CommandError, CommandResult, Exit, Session};
-use crate::client::Client;
-use crate::import::docker::{ExistingNames, Plan, plan};
-use crate::import::takeover::subnets::Subnets;
 use crate::ui::Ui;
 
 /// Options for executing the migration plan.

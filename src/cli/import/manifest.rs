@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use skep_proto::{Error, Result};
+use skep_compose::{Disk, Files};
+use skep_compose::text;
 
 use crate::cli::CommandResult;
 use crate::import::{System, import};
-use crate::stack::{Disk, Files};
-use crate::text;
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Subcommand)]

@@ -7,11 +7,10 @@ use hyper::Method;
 use hyper::body::Bytes;
 use serde_json::{Map, Value, json};
 use skep_proto::{Code, Error, Result};
-
-use crate::docker::Engine;
-use crate::import::docker::{DockerObjects, text};
-use crate::import::takeover::items;
-use crate::import::takeover::old::OldSwarm;
+use skep_client::engine::Engine;
+use skep_docker::import::plan::{DockerObjects, text};
+use skep_docker::import::takeover::items;
+use skep_docker::import::takeover::old::OldSwarm;
 
 /// Attempts to update a service that changes in between; Docker's own status updates count as changes.
 const UPDATE_ATTEMPTS: usize = 10;

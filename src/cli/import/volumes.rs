@@ -6,11 +6,11 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{AdoptVolume, Node, Service, ServiceSpec, SwarmVolume, UpdateService};
+use skep_client::Client;
+use skep_docker::import::plan::{DockerObjects, Plan};
+use skep_docker::import::volumes::{MISSING_LABEL, Step, UsedVolume, locate};
 
 use crate::cli::CommandResult;
-use crate::client::Client;
-use crate::import::docker::{DockerObjects, Plan};
-use crate::import::docker_volumes::{MISSING_LABEL, Step, UsedVolume, locate};
 use crate::ui::Ui;
 
 /// Objects of this swarm that decide about volumes.

@@ -3,9 +3,9 @@
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateNetwork, NetworkSpec, Subnet};
 use skep_proto::{Error, Result};
+use skep_compose::parse::{self, Pair};
 
 use crate::cli::{CommandError, CommandResult, Session};
-use crate::parse::{self, Pair};
 use crate::ui::Ui;
 
 /// Create an overlay network for services
@@ -175,8 +175,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Debug, Parser)]
     struct Line {

@@ -1,10 +1,10 @@
 //! `skep network inspect`
 
 use clap_complete::ArgValueCandidates;
+use skep_docker::json::network;
 
 use crate::cli::inspect::{Format, each, print_found};
 use crate::cli::{CommandResult, Session, completion};
-use crate::json::network;
 use crate::ui::Ui;
 
 /// Show detailed information about networks

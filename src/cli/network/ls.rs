@@ -3,13 +3,14 @@
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Network};
+use skep_docker::json::network::OVERLAY;
+use skep_proto::human;
 
 use crate::cli::rows::short_id;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
-use crate::json::network::OVERLAY;
 use crate::ui::table::natural;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// List networks
 #[derive(Debug, clap::Args)]
@@ -96,8 +97,9 @@ fn render(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::v1::{Meta, NetworkSpec, Subnet};
+
+    use super::*;
 
     #[test]
     fn the_columns_are_dockers() {

@@ -9,11 +9,11 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Availability, Node, NodeState, PlannedVolume, SwarmVolume, Task, TaskState};
 use skep_proto::{Error, Result};
 use tokio::time::Instant;
+use skep_client::{Client, term};
 
 use super::volumes::{Moves, leaving};
 use crate::cli::rows::Names;
 use crate::cli::{CommandError, CommandResult, Exit};
-use crate::client::{Client, term};
 use crate::ui::{Progress, Ui};
 
 /// Polling interval for the tasks that leave the node.
@@ -228,8 +228,9 @@ fn why(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::v1::{Meta, TaskStatus, Verdict};
+
+    use super::*;
 
     fn task(id: &str, state: TaskState, desired: TaskState) -> Task {
         Task {

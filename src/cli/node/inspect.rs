@@ -1,13 +1,13 @@
 //! `skep node inspect`
 
 use clap_complete::ArgValueCandidates;
+use skep_docker::json;
 
 use super::{drain, pretty};
 use crate::cli::completion;
 use crate::cli::inspect::{Format, each, print_found};
 use crate::cli::rows::Names;
 use crate::cli::{CommandResult, Session};
-use crate::json;
 use crate::ui::Ui;
 
 /// Show detailed information about nodes

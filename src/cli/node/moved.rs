@@ -6,8 +6,8 @@ use skep_proto::Result;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{MoveManager, Reachability};
 use tokio::time::Instant;
+use skep_client::Client;
 
-use crate::client::Client;
 use crate::ui::Ui;
 
 /// Time for the other managers to reach it at its new address.

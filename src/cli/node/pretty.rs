@@ -5,10 +5,10 @@ use std::fmt::Write;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Node;
+use skep_proto::human;
 
 use super::drain::RemainingTask;
 use crate::cli::rows::capitalized;
-use crate::ui::human;
 
 /// Returns the details of one node; `left` are the tasks still on it although it is drained.
 pub fn node(node: &Node, left: &[RemainingTask]) -> String {

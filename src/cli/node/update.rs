@@ -8,13 +8,13 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Node, NodePermissions, NodeSpec, Role, UpdateNode};
 use skep_proto::{Error, Result};
+use skep_client::Client;
+use skep_compose::parse::{self, Pair};
 
 use super::moved::move_manager;
 use super::{drain, volumes};
 use crate::cli::service::plan::DryRun;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
-use crate::client::Client;
-use crate::parse::{self, Pair};
 use crate::ui::Ui;
 
 /// Update a node
@@ -227,8 +227,9 @@ async fn request(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Debug, Parser)]
     struct Line {

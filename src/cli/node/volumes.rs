@@ -8,13 +8,14 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Node, PlannedVolume, SwarmVolume, UpdateNode, VolumeMove};
 use skep_proto::{Error, Result};
+use skep_client::Client;
+use skep_proto::human;
 
 use super::drain::is_drained;
 use crate::cli::rows::Names;
 use crate::cli::service::plan::{self, DryRun, Outcome};
 use crate::cli::{CommandResult, inspect};
-use crate::client::Client;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Data for `--plan-format`: JSON output and template fields.
 #[derive(Debug, Serialize)]

@@ -11,10 +11,10 @@ use skep_proto::{Code, Error, Result};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
 use tokio::process::Command;
+use skep_client::Client;
+use skep_compose::Build;
 
 use super::reach::port_forward::join;
-use crate::client::Client;
-use crate::stack::Build;
 use crate::ui::Ui;
 
 /// Maximum concurrent connections of Docker's CLI to a remote engine; further ones wait.

@@ -6,19 +6,19 @@ use skep_proto::image::name_tag;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateService, Device, Mount, ServiceSpec};
 use skep_proto::{Error, Result};
+use skep_compose::parse::{self, HostEntry, Pair, PortSpec, Ulimit};
+use skep_compose::variables::{Rules, Source};
+use skep_compose::{Disk, Files as _};
+use skep_compose::text;
 
 use super::flags::{
-    Common, Files, PlacementLists, capabilities, container, job, networks, order, task,
+    Common, Files, PlacementLists, container, networks, order, task,
 };
 use super::image::Pinning;
 use super::plan::DryRun;
 use super::{plan, registry};
 use crate::cli::converge::{Waiting, converge};
 use crate::cli::{CommandError, CommandResult, Session};
-use crate::parse::{self, HostEntry, Pair, PortSpec, Ulimit};
-use crate::stack::variables::{Rules, Source};
-use crate::stack::{Disk, Files as _};
-use crate::text;
 use crate::ui::Ui;
 
 /// Create a new service
@@ -47,7 +47,7 @@ pub struct Args {
     /// Service mode: replicated, global (one task per node), or replicated-job or global-job for
     /// tasks that run to completion
     #[arg(long, value_name = "MODE", default_value = "replicated",
-          value_parser = job::MODES)]
+          value_parser = parse::MODES)]
     mode: String,
     /// Number of tasks, or of completions for a job [default: 1]
     #[arg(long, value_name = "N")]
@@ -151,7 +151,7 @@ impl Lists {
         container.groups = self.group;
         container.devices = self.device;
         (container.cap_add, container.cap_drop) =
-            capabilities::given(&self.cap_add, &self.cap_drop);
+            parse::capabilities::given(&self.cap_add, &self.cap_drop);
         container.sysctls = self.sysctl.into_iter().collect();
         container.ulimits = self.ulimit;
         self.files.apply(container);
@@ -192,7 +192,7 @@ fn env_file(path: &std::path::Path) -> Result<Vec<String>> {
 fn spec(args: Args) -> Result<ServiceSpec, CommandError> {
     let mut spec = ServiceSpec {
         name: args.name,
-        mode: Some(job::mode(&args.mode, args.replicas).map_err(CommandError::usage)?),
+        mode: Some(parse::mode(&args.mode, args.replicas).map_err(CommandError::usage)?),
         ..ServiceSpec::default()
     };
     args.lists.apply(&mut spec)?;
@@ -223,15 +223,16 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let response = client.write(verb).await?;
     ui.line(&response.id)?;
-    ui.service_warnings(super::name_in(&response), &response.warnings);
+    ui.service_warnings(skep_client::service_name_in(&response), &response.warnings);
     converge(ui, &client, &response.id, &waiting).await
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
     use skep_proto::names::Words;
+
+    use super::*;
 
     #[derive(Debug, Parser)]
     struct Line {

@@ -3,11 +3,11 @@
 
 use skep_proto::v1::{ContainerSpec, ResolveImageRequest, ResolvedImage, TaskSpec};
 use skep_proto::{Code, Error, Result};
+use skep_client::Client;
+use skep_compose::Build;
 
 use super::build::build;
 use crate::cli::rows::without_digest;
-use crate::client::Client;
-use crate::stack::Build;
 use crate::ui::Ui;
 
 /// Flags for image resolution.

@@ -2,11 +2,11 @@
 
 use clap_complete::ArgValueCandidates;
 use skep_proto::v1::Service;
+use skep_docker::json;
 
 use super::pretty;
 use crate::cli::inspect::{Format, each, print_found};
 use crate::cli::{CommandResult, Session, completion};
-use crate::json;
 use crate::ui::Ui;
 
 /// Display detailed information on services

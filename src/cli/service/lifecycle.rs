@@ -4,12 +4,12 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ReplaceTask, RestartService, SetStopped, WriteResponse};
 use skep_proto::{Code, Error, Result};
+use skep_client::Client;
+use skep_docker::import::volumes as import;
 
 use crate::cli::converge::{Waiting, converge_all};
 use crate::cli::each::Each;
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::Client;
-use crate::import::docker_volumes as import;
 use crate::ui::Ui;
 
 /// Services to act on, and the flags for waiting.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use skep_proto::names::Words;
 use skep_proto::v1::{Device, Mount, PortConfig, ServiceSpec};
+use skep_compose::parse::{self, HostEntry, HostRemoval, Pair, PortSpec, Ulimit};
 
-use super::flags::{FileChanges, PlacementChanges, alone, capabilities, container, task};
-use crate::parse::{self, HostEntry, HostRemoval, Pair, PortSpec, Ulimit};
+use super::flags::{FileChanges, PlacementChanges, alone, container, task};
 
 /// Flags that add to lists and remove from them.
 #[derive(Debug, Default, clap::Args)]
@@ -156,7 +156,7 @@ impl Lists {
         });
         self.apply_hosts(&mut c.hosts);
         list(&mut c.groups, &self.group_add, &self.group_rm);
-        capabilities::update(
+        parse::capabilities::update(
             (&mut c.cap_add, &mut c.cap_drop),
             &self.cap_add,
             &self.cap_drop,

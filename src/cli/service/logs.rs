@@ -8,11 +8,12 @@ use skep_proto::companions;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogLine, LogSource, LogStream, LogsRequest};
 use skep_proto::{Code, Error};
+use skep_proto::human;
 
 use super::reach::of_container;
 use crate::cli::rows::short_id;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion, parse};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Delay before a broken log stream is requested again.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -259,8 +260,9 @@ fn details(details: &BTreeMap<String, String>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Debug, Parser)]
     struct Line {

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, PortMode, Service, Task, TaskState};
+use skep_client::Client;
+use skep_proto::human;
 
 use crate::cli::rows::{ports, short_id, without_digest};
 use crate::cli::{CommandResult, Session, parse};
-use crate::client::Client;
 use crate::format::{Column, Listing};
 use crate::ui::table::natural;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// List services
 #[derive(Debug, clap::Args)]
@@ -216,12 +217,13 @@ fn may_be_idle(service: &Service) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::cli::rows::tests::{NOW, service, task};
     use skep_proto::v1::{
         Global, JobStatus, Placement, ReplicatedJob, Scaling, Schedule, ScheduleStatus,
         service_spec::Mode,
     };
+
+    use super::*;
+    use crate::cli::rows::tests::{NOW, service, task};
 
     #[test]
     fn the_columns_are_dockers() {

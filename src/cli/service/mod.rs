@@ -22,7 +22,6 @@ mod scale;
 mod steer;
 mod update;
 
-use skep_proto::v1::{WriteResponse, object};
 
 use super::{CommandResult, Session, boxed};
 use crate::ui::Ui;
@@ -89,10 +88,3 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
     }
 }
 
-/// Returns the name of the service that was written; empty if it was another object.
-pub(crate) fn name_in(response: &WriteResponse) -> &str {
-    match response.object.as_ref().and_then(|o| o.object.as_ref()) {
-        Some(object::Object::Service(service)) => service.name(),
-        _ => "",
-    }
-}

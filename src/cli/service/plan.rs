@@ -5,10 +5,10 @@ use skep_proto::names::Words;
 use skep_proto::v1::planned_task::Action;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{PlanResponse, PlannedTask, Verdict};
+use skep_client::Client;
+use skep_docker::json;
 
 use crate::cli::{CommandError, CommandResult, Exit, inspect};
-use crate::client::Client;
-use crate::json;
 use crate::ui::Ui;
 use crate::ui::table::{columns_with, natural};
 
@@ -325,9 +325,10 @@ fn counted(n: u64, what: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use skep_proto::v1::FieldDiff;
+
     use super::*;
     use crate::cli::rows::tests::service;
-    use skep_proto::v1::FieldDiff;
 
     fn task(action: Action, name: &str, from: &str, to: &str, reason: &str) -> PlannedTask {
         PlannedTask {

@@ -12,11 +12,11 @@ use skep_proto::v1::{
     ContainerSpec, PlacementStrategy, ResourceLimits, Resources, Service, ServiceSpec, TaskSpec,
     UpdateConfig,
 };
+use skep_docker::json::NetworkIndex;
+use skep_proto::human;
 
 use super::flags::affinity_text;
 use crate::cli::rows::capitalized;
-use crate::json::NetworkIndex;
-use crate::ui::human;
 
 /// Formats one service; `networks` holds the names of the networks it may be on.
 pub fn service(service: &Service, networks: &NetworkIndex, now_ns: i64) -> String {
@@ -423,9 +423,10 @@ fn healthcheck(text: &mut String, container: &ContainerSpec) -> Result {
 
 #[cfg(test)]
 mod tests {
+    use skep_proto::v1::{HealthCheck, UpdateStatus, update_status::State};
+
     use super::*;
     use crate::cli::rows::tests::{NOW, service as example};
-    use skep_proto::v1::{HealthCheck, UpdateStatus, update_status::State};
 
     #[test]
     fn the_blocks_are_dockers() {

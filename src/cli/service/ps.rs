@@ -3,11 +3,11 @@
 use clap_complete::ArgValueCandidates;
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
+use skep_client::term;
 
 use crate::cli::inspect::each;
 use crate::cli::rows::{Names, Tasks};
 use crate::cli::{CommandResult, Session, completion, parse};
-use crate::client::term;
 use crate::ui::Ui;
 
 /// List the tasks of services

@@ -3,12 +3,12 @@
 use clap_complete::ArgValueCandidates;
 use skep_proto::v1::ScaleService;
 use skep_proto::v1::write_request::Verb;
+use skep_client::Client;
 
 use super::plan::{self, DryRun};
 use crate::cli::converge::{Waiting, converge_all};
 use crate::cli::each::Each;
 use crate::cli::{CommandError, CommandResult, Session, completion};
-use crate::client::Client;
 use crate::ui::Ui;
 
 /// Scale services to a number of replicas
@@ -68,7 +68,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         });
         if let Some(response) = each.went(ui, client.write(verb).await) {
             ui.line(&format!("{service} scaled to {replicas}"))?;
-            ui.service_warnings(super::name_in(&response), &response.warnings);
+            ui.service_warnings(skep_client::service_name_in(&response), &response.warnings);
             scaled.push(response.id);
         }
     }

@@ -11,14 +11,14 @@ use skep_proto::v1::{
     RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, TaskSpec, UpdateFile,
     UpdateService,
 };
+use skep_client::Client;
+use skep_compose::{DesiredService, FileOf, Stack};
 
 use super::present::{FILES, Present, word};
 use crate::cli::CommandError;
 use crate::cli::file::StoredFile;
 use crate::cli::rows::is_named;
 use crate::cli::service::plan::{self, DryRun};
-use crate::client::Client;
-use crate::stack::{DesiredService, FileOf, Stack};
 use crate::ui::Ui;
 
 /// A network of every engine, which stands in for those that a dry run cannot create.

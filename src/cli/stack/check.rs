@@ -3,12 +3,12 @@
 use skep_proto::v1::Kind;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::{Code, Error};
+use skep_client::Client;
+use skep_compose::Stack;
 
 use super::apply;
 use super::present::{Present, word};
 use crate::cli::{CommandError, CommandResult, Exit};
-use crate::client::Client;
-use crate::stack::Stack;
 use crate::ui::Ui;
 
 /// Maximum secret and config data sent for validation, bytes.
@@ -89,7 +89,7 @@ mod tests {
         let taken = Error::invalid("endpoint.ports[0].published_port", "port '80' is in use");
         let errors = told(&about, vec![(1, taken)]);
         let (mut ui, seen) = Ui::captured(None, 0);
-        ui.set_terms(crate::terms::Terms::Compose(Default::default()));
+        ui.set_terms(skep_client::terms::Terms::Compose(Default::default()));
         ui.error(&errors[0]);
         assert_eq!(
             seen.err(),

@@ -6,6 +6,8 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{MountType, TaskSpec};
+use skep_client::Client;
+use skep_compose::{DesiredService, FileOf, Stack};
 
 use super::apply;
 use super::check::check;
@@ -20,8 +22,6 @@ use crate::cli::service::image::Pinning;
 use crate::cli::service::plan::DryRun;
 use crate::cli::service::registry;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
-use crate::client::Client;
-use crate::stack::{DesiredService, FileOf, Stack};
 use crate::ui::Ui;
 
 /// Deploy a stack from a compose file, or update an existing one

@@ -2,11 +2,11 @@
 
 use clap_complete::ArgValueCandidates;
 use skep_proto::v1::LogsRequest;
+use skep_compose::NAMESPACE;
 
 use super::{present, ps};
 use crate::cli::service::logs::{self, Lines};
 use crate::cli::{CommandResult, Session, completion};
-use crate::stack::NAMESPACE;
 use crate::ui::Ui;
 
 /// Show the logs of a stack's containers, in chronological order

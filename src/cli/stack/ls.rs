@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use skep_proto::Result;
 use skep_proto::v1::Service;
+use skep_client::term;
+use skep_compose::NAMESPACE;
 
 use crate::cli::{CommandResult, Session};
-use crate::client::term;
 use crate::format::{Column, Listing};
-use crate::stack::NAMESPACE;
 use crate::ui::Ui;
 use crate::ui::table::natural;
 

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use skep_proto::names::Words;
 use skep_proto::v1::{FilterTerm, Kind, Network, Service};
 use skep_proto::{Code, Error, Result};
+use skep_client::{Client, term};
+use skep_compose::{NAMESPACE, Stack};
 
 use crate::cli::file::StoredFile;
-use crate::client::{Client, term};
-use crate::stack::{NAMESPACE, Stack};
 
 /// Secrets and configs, in the order of their removal.
 pub const FILES: [Kind; 2] = [Kind::Secret, Kind::Config];

@@ -3,11 +3,11 @@
 use clap_complete::ArgValueCandidates;
 use skep_proto::Error;
 use skep_proto::v1::FilterTerm;
+use skep_client::Client;
 
 use super::present;
 use crate::cli::rows::{Names, Tasks};
 use crate::cli::{CommandResult, Session, completion, parse};
-use crate::client::Client;
 use crate::ui::Ui;
 
 /// List the tasks of a stack

@@ -8,11 +8,11 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::WriteResponse;
 use skep_proto::{Code, Error};
 use tokio::time::Instant;
+use skep_client::Client;
 
 use super::apply;
 use super::present::{FILES, Present, word};
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion, parse};
-use crate::client::Client;
 use crate::ui::Ui;
 
 /// Polling interval while tasks stop.

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use skep_proto::{Error, Result};
+use skep_compose::{self as stack, Disk, Loaded, Options, Stack};
+use skep_client::terms::{Terms, Written};
 
-use crate::stack::{self, Disk, Loaded, Options, Stack};
-use crate::terms::{Terms, Written};
 use crate::ui::Ui;
 
 /// Default compose files; the first that exists is used.

@@ -8,11 +8,11 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, RootCa, RotateRootCa, UpdateCluster};
 use skep_proto::{Code, Error, Result};
 use tokio::time::Instant;
+use skep_client::Client;
 
 use super::refused;
 use crate::cli::file::data;
 use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
-use crate::client::Client;
 use crate::ui::{Progress, Ui};
 
 /// Polling interval for the progress of a rotation.

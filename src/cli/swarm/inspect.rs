@@ -1,8 +1,9 @@
 //! `skep swarm inspect`
 
+use skep_docker::json;
+
 use crate::cli::inspect::{Format, print};
 use crate::cli::{CommandResult, Session};
-use crate::json;
 use crate::ui::Ui;
 
 /// Show the swarm's settings and tokens

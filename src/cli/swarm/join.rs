@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use skep_proto::Error;
 use skep_proto::transport::with_port;
 use skep_proto::v1::{Availability, JoinRequest, Role};
+use skep_compose::text;
 
 use super::init::availability;
 use crate::cli::{CommandError, CommandResult, Session};
-use crate::text;
 use crate::ui::Ui;
 
 /// Join this host to a swarm as a node

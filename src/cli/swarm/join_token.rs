@@ -12,10 +12,10 @@ use skep_proto::v1::{
     Cluster, CreateJoinToken, LabelledToken, Node, Reachability, Role, UpdateCluster, object,
 };
 use skep_proto::{Error, Result};
+use skep_client::Client;
+use skep_compose::parse::{self, Pair};
 
 use crate::cli::{CommandError, CommandResult, Session};
-use crate::client::Client;
-use crate::parse::{self, Pair};
 use crate::ui::Ui;
 
 /// Show or rotate the join token

@@ -4,10 +4,11 @@ use std::fmt::Write;
 
 use skep_proto::backup::DESTINATION_PROBLEM;
 use skep_proto::v1::{BackupSchedule, BackupStatus, ClusterSpec};
+use skep_client::Client;
+use skep_proto::human;
 
 use crate::backup::Recipient;
-use crate::client::Client;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Settings of scheduled backups, for `init` and `update`.
 #[derive(Debug, Default, clap::Args)]

@@ -4,11 +4,11 @@ use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ClusterSpec, PlacementStrategy, UpdateCluster};
+use skep_compose::parse::{self, Pair};
 
 use super::schedule::Backups;
 use super::{refused, unlock_key};
 use crate::cli::{CommandError, CommandResult, Session};
-use crate::parse::{self, Pair};
 use crate::ui::Ui;
 
 /// Settings of a swarm, for `init` and `update`.
@@ -154,8 +154,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Debug, Parser)]
     struct Line {

@@ -1,10 +1,10 @@
 //! `skep task inspect`
 
 use clap_complete::ArgValueCandidates;
+use skep_docker::json;
 
 use crate::cli::inspect::{Format, each, print_found};
 use crate::cli::{CommandResult, Session, completion};
-use crate::json;
 use crate::ui::Ui;
 
 /// Display detailed information on tasks

@@ -43,7 +43,7 @@ fn content() -> Vec<Vec<u8>> {
 #[tokio::test]
 async fn a_backup_is_written_for_its_owner_and_listed_without_values() {
     let host = Host::start().await;
-    host.fake.state.lock().unwrap().backup = content();
+    host.fake.state.lock().backup = content();
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (file, key_file) = (path("a.backup"), path("key"));
@@ -92,7 +92,7 @@ async fn a_backup_that_breaks_off_leaves_what_there_was() {
     let key = Identity::generate().unwrap().recipient();
     let line = format!("swarm backup {} -r {key}", file.display());
     for count in 0..content().len() {
-        host.fake.state.lock().unwrap().backup = content()[..count].to_vec();
+        host.fake.state.lock().backup = content()[..count].to_vec();
         let said = host.skep(&line).await;
         assert_eq!(said.exit, Exit::Failed, "{count} pieces: {said:?}");
         assert!(
@@ -111,7 +111,7 @@ async fn objects_of_another_swarm_are_copied_only_on_purpose() {
     let file = folder.path().join("a.backup");
     std::fs::write(&file, content().concat()).unwrap();
     let line = format!("swarm restore {} --only secret/db", file.display());
-    let files = || host.fake.state.lock().unwrap().files.len();
+    let files = || host.fake.state.lock().files.len();
     for flags in ["", " --apply"] {
         let said = host.skep(&format!("{line}{flags}")).await;
         assert_eq!(said.exit, Exit::Failed, "{said:?}");

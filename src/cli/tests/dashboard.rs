@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use skep_client::Client;
 
 use super::fake::Host;
-use crate::client::Client;
 use crate::dashboard::{Dashboard, Mode};
 
 const PATIENCE: Duration = Duration::from_secs(30);

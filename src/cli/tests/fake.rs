@@ -1,8 +1,9 @@
 //! Fake manager with a few objects. Tasks of a new service start at once, wait for a node,
 //! or fail, as configured.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use skep_proto::objects::Identified;
 use skep_proto::v1::control_server::Control;
@@ -276,7 +277,7 @@ pub struct Fake {
 
 impl Fake {
     fn objects(&self, list: &ListRequest) -> Vec<Object> {
-        let state = self.state.lock().unwrap();
+        let state = self.state.lock();
         let of = |key: &str| -> Vec<&str> {
             let terms = list.filters.iter().filter(|f| f.key == key);
             terms.map(|f| f.value.as_str()).collect()
@@ -326,7 +327,7 @@ impl Control for Fake {
     type MoveVolumeStream = Stream<VolumeMoved>;
 
     async fn write(&self, request: Request<WriteRequest>) -> Answer<WriteResponse> {
-        let service = self.state.lock().unwrap().write(request.into_inner())?;
+        let service = self.state.lock().write(request.into_inner())?;
         Ok(Response::new(WriteResponse {
             id: service.id().to_owned(),
             object: Some(service.into()),
@@ -340,7 +341,7 @@ impl Control for Fake {
 
     async fn get(&self, request: Request<GetRequest>) -> Answer<Object> {
         let get = request.into_inner();
-        let state = self.state.lock().unwrap();
+        let state = self.state.lock();
         let object = match get.kind() {
             Kind::Service => state.find(&get.reference)?.into(),
             kind @ (Kind::Secret | Kind::Config) => state.file(kind, &get.reference)?,
@@ -390,7 +391,7 @@ impl Control for Fake {
     }
 
     async fn explain(&self, request: Request<ExplainRequest>) -> Answer<Explanation> {
-        let state = self.state.lock().unwrap();
+        let state = self.state.lock();
         if request.get_ref().reference.is_empty() {
             return Ok(Response::new(Explanation::default()));
         }
@@ -405,7 +406,7 @@ impl Control for Fake {
     }
 
     async fn logs(&self, _: Request<LogsRequest>) -> Answer<Self::LogsStream> {
-        let logs = self.state.lock().unwrap().logs.clone();
+        let logs = self.state.lock().logs.clone();
         Ok(Response::new(
             stream::iter(logs.into_iter().map(Ok)).boxed(),
         ))
@@ -428,7 +429,7 @@ impl Control for Fake {
 
     async fn load(&self, request: Request<LoadRequest>) -> Answer<LoadResponse> {
         let asked = request.into_inner();
-        let mut load = self.state.lock().unwrap().load.clone();
+        let mut load = self.state.lock().load.clone();
         let is_asked =
             |load: &Load| asked.services.is_empty() || asked.services.contains(&load.name);
         load.services.retain(is_asked);
@@ -436,12 +437,12 @@ impl Control for Fake {
     }
 
     async fn get_unlock_key(&self, _: Request<UnlockKeyRequest>) -> Answer<UnlockKeyResponse> {
-        let key = self.state.lock().unwrap().unlock_key.clone();
+        let key = self.state.lock().unlock_key.clone();
         Ok(Response::new(UnlockKeyResponse { key }))
     }
 
     async fn backup(&self, _: Request<BackupRequest>) -> Answer<Self::BackupStream> {
-        let parts = self.state.lock().unwrap().backup.clone();
+        let parts = self.state.lock().backup.clone();
         let parts = parts
             .into_iter()
             .map(|data| Ok(BackupPart { data: data.into() }));
@@ -457,7 +458,7 @@ impl Control for Fake {
         request: Request<VolumesRequest>,
     ) -> Result<Response<Self::VolumesStream>, Status> {
         let name = request.into_inner().name;
-        let mut nodes = self.state.lock().unwrap().volumes.clone();
+        let mut nodes = self.state.lock().volumes.clone();
         for node in &mut nodes {
             node.volumes.retain(|v| name.is_empty() || v.name == name);
         }
@@ -488,7 +489,7 @@ impl Local for Fake {
     }
 
     async fn init(&self, request: Request<InitRequest>) -> Answer<InitResponse> {
-        self.state.lock().unwrap().inits.push(request.into_inner());
+        self.state.lock().inits.push(request.into_inner());
         Ok(Response::new(InitResponse {
             node_id: "n1".into(),
             addr: "10.0.0.1:2377".into(),
@@ -498,7 +499,7 @@ impl Local for Fake {
 
     async fn join(&self, request: Request<JoinRequest>) -> Answer<JoinResponse> {
         let join = request.into_inner();
-        self.state.lock().unwrap().joins.push(join.clone());
+        self.state.lock().joins.push(join.clone());
         if join.remote_addrs != ["10.0.0.1:2377"] {
             return Err(Error::invalid("remote_addrs", format!("{:?}", join.remote_addrs)).into());
         }

@@ -7,11 +7,11 @@ use skep_proto::v1::local_server::LocalServer;
 use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::server::Router;
+use skep_client::Target;
 
 use super::fake::{Fake, State};
 use crate::cli::rows::tests::NOW;
 use crate::cli::{Cli, Exit, conclude, run};
-use crate::client::Target;
 use crate::daemon::control_server;
 use crate::ui::Ui;
 
@@ -81,7 +81,7 @@ impl Host {
         Target::Socket(self.socket.clone())
     }
 
-    pub fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.fake.state.lock().unwrap()
+    pub fn state(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.fake.state.lock()
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Role};
 use tonic::service::Routes;
+use skep_client::Client;
 
 use super::fake::Host;
 use crate::cli::Exit;
 use crate::cli::rows::tests::service;
-use crate::client::Client;
 use crate::daemon::control_server;
 
 const CREATE: &str = "service create --detach --name web --replicas 2 nginx";

@@ -7,9 +7,9 @@ use skep_proto::transport::{Credentials, accept};
 use skep_proto::v1::control_server::ControlServer;
 use skep_proto::v1::write_request::Verb;
 use tokio::net::TcpListener;
+use skep_client::{Bundle, Client, Target};
 
 use super::fake::Fake;
-use crate::client::{Bundle, Client, Target};
 
 #[tokio::test]
 async fn an_operator_reaches_whichever_manager_lives() {

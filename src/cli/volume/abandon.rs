@@ -4,12 +4,13 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::{AbandonVolume, SwarmVolume, VolumeCopy};
 use skep_proto::{Code, Error};
+use skep_client::split_volume;
+use skep_proto::human;
 
 use super::ls::owner_name;
 use super::prune::answers_yes;
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::split_volume;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Give up the data of a lost volume, so that its tasks start with an empty one
 ///

@@ -10,14 +10,15 @@ use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ReadVolume, VolumeBackupFile};
 use skep_proto::{Error, Result};
+use skep_client::{Care, Client, ContainerMessage, HeldVolume, split_volume};
+use skep_proto::human;
 
 use super::care::{Flags, to_stderr};
 use crate::backup::{Output, Sealing};
 use crate::cli::swarm::backup::now;
 use crate::cli::swarm::backup::secret::Close;
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::{Care, Client, ContainerMessage, HeldVolume, split_volume};
-use crate::ui::{Progress, Ui, human};
+use crate::ui::{Progress, Ui};
 
 /// Minimum time between two updates of the progress.
 const TELL_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,6 +1,7 @@
 //! Flags for what is done to the tasks that use a volume while it is copied.
 
-use crate::client::Measures;
+use skep_client::Measures;
+
 use crate::ui::Ui;
 
 #[derive(Debug, Default, clap::Args)]

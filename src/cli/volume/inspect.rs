@@ -1,10 +1,10 @@
 //! `skep volume inspect`
 
 use clap_complete::ArgValueCandidates;
+use skep_docker::json::volume::Volume;
 
 use crate::cli::inspect::{Format, each, print_found};
 use crate::cli::{CommandResult, Session, completion};
-use crate::json::volume::Volume;
 use crate::ui::Ui;
 
 /// Show detailed information about volumes

@@ -6,13 +6,14 @@ use skep_proto::Result;
 use skep_proto::names::Words;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{FilterTerm, SwarmVolume, Volume, VolumeOwner, VolumeUse, VolumesRequest};
+use skep_client::{HeldVolume, Inventory, Volumes};
+use skep_docker::json::volume::{copy_word, owner_word, stage_word};
+use skep_proto::human;
 
 use super::warn_of_silent;
 use crate::cli::{CommandResult, Session, parse};
-use crate::client::{HeldVolume, Inventory, Volumes};
 use crate::format::{Column, Listing};
-use crate::json::volume::{copy_word, owner_word, stage_word};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// List the volumes of all nodes, and which service and slot uses each
 ///

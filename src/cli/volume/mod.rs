@@ -13,8 +13,9 @@ mod rm;
 
 pub(super) use prune::answers_yes;
 
+use skep_client::Volumes;
+
 use super::{CommandResult, Session, boxed};
-use crate::client::Volumes;
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Subcommand)]

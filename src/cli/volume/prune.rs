@@ -5,14 +5,15 @@ use std::io::{BufRead, Read};
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{FilterTerm, VolumeOwner, VolumesRequest};
 use skep_proto::{Error, Result};
+use skep_client::{HeldVolume, Volumes, term};
+use skep_docker::json::volume::owner_word;
+use skep_proto::human;
 
 use super::ls::{owner_name, size};
 use super::warn_of_silent;
 use crate::cli::each::Each;
 use crate::cli::{CommandResult, Session, parse};
-use crate::client::{HeldVolume, Volumes, term};
-use crate::json::volume::owner_word;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Maximum length of an answer, bytes.
 const ANSWER_BYTES_MAX: u64 = 64;

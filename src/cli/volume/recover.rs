@@ -17,13 +17,14 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 use tokio::runtime::Handle;
+use skep_client::{Care, Client, ContainerMessage, ContainerStream, Measures, term};
+use skep_proto::human;
 
 use super::restore::{Target, write};
 use crate::backup::{Content, Input, Origin, VOLUME};
 use crate::cli::swarm::backup::secret::Open;
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::{Care, Client, ContainerMessage, ContainerStream, Measures, term};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Maximum time without data from the manager that has the backup.
 const SILENCE_MAX: Duration = Duration::from_secs(120);

@@ -7,10 +7,11 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::volume_moved::Stage;
 use skep_proto::v1::{MoveVolumeRequest, VolumeMoved};
 use skep_proto::{Code, Error, Result};
+use skep_client::{Client, HeldVolume};
+use skep_proto::human;
 
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::{Client, HeldVolume};
-use crate::ui::{Progress, Ui, human};
+use crate::ui::{Progress, Ui};
 
 /// Time without progress after which a move that broke off is given up.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);

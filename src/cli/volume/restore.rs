@@ -10,14 +10,15 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{AdoptVolume, NodeState, SwarmVolume, VolumeKind, WriteVolume};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
+use skep_client::{Care, Client, ContainerMessage, HeldVolume, split_volume};
+use skep_proto::human;
 
 use super::backup::Shown;
 use super::care::{Flags, to_stderr};
 use crate::backup::{Content, Input, Origin, VOLUME};
 use crate::cli::swarm::backup::secret::Open;
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::{Care, Client, ContainerMessage, HeldVolume, split_volume};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Chunks of the file that wait to be sent.
 const PIECES_MAX: usize = 2;

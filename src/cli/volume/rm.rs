@@ -4,10 +4,10 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::DiscardVolume;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::{Code, Result};
+use skep_client::{Client, split_volume};
 
 use crate::cli::each::Each;
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::{Client, split_volume};
 use crate::ui::Ui;
 
 /// Remove volumes that no task or container uses

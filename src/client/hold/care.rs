@@ -9,7 +9,7 @@ use skep_proto::v1::{ExecCommand, Task, VolumeUse};
 use skep_proto::{Code, Error, Result};
 
 use super::Holds;
-use crate::client::{Client, ContainerMessage, HeldVolume, term};
+use crate::{Client, ContainerMessage, HeldVolume, term};
 
 /// Timeout for the end of the tasks, whose own grace period may be long.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);

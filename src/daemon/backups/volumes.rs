@@ -15,9 +15,9 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
+use skep_client::{Care, Client, ContainerMessage, Measures};
 
 use super::Scheduled;
-use crate::client::{Care, Client, ContainerMessage, Measures};
 
 /// Timeout of calls to the managers, such as for a change of leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skep_proto::{Error, Result};
-pub(crate) use skep_worker::runtime::docker::socket::direct_path;
+use skep_proto::engine_socket::direct_path;
 use skep_worker::runtime::docker::socket::socket_at;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -24,8 +24,9 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub(crate) use self::link::Link;
+use skep_docker::{self as docker, Listener, Router};
+
 use super::{Settings, socket};
-use crate::docker::{self, Listener, Router};
 
 /// Interval of checks whether the engine has a new socket, and whether the link is wanted.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -13,10 +13,10 @@ use skep_worker::runtime::docker::socket::{
     DEFAULT_PATHS, EngineSocket, KEEP_ENGINE, is_same_file, socket_at,
 };
 use tokio::sync::watch;
+use skep_client::engine::Engine;
 
 use super::namespace::{self, SocketMount};
 use crate::daemon::Settings;
-use crate::docker::Engine;
 
 /// Seconds between the passes after a change. Later ones find the containers that were starting during
 /// the first.

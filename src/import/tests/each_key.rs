@@ -1,9 +1,9 @@
 //! Tests that every key of a manifest has an effect on the stack, or is reported.
 
 use serde_json::{Value, json};
+use skep_compose::import::read::{self, LeftOut};
 
 use super::*;
-use crate::import::read::{self, LeftOut};
 use crate::import::{kube, marathon, nomad};
 
 /// Imports documents and returns the file and the remarks.

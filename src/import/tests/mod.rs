@@ -1,6 +1,5 @@
 //! Tests of the import of typical manifests: the result is always a valid stack file.
 
-mod docker;
 mod each_key;
 mod kept;
 mod kube;
@@ -8,9 +7,10 @@ mod manifests;
 mod nomad_scaling;
 mod random;
 
-use super::{System, import};
-use crate::stack::{Disk, Options, Stack};
+use skep_compose::{Disk, Options, Stack};
 use skep_proto::Result;
+
+use super::{System, import};
 
 /// Loads a stack file as `stack deploy` does.
 fn deployed(text: &str) -> Result<Stack> {
@@ -21,10 +21,10 @@ fn deployed(text: &str) -> Result<Stack> {
         files: vec![path],
         ..Options::default()
     };
-    let loaded = crate::stack::load(&Disk, &options)?;
+    let loaded = skep_compose::load(&Disk, &options)?;
     // The output of `stack config` must load again.
     loaded.print()?;
-    crate::stack::convert("shop", &loaded, &Disk)
+    skep_compose::convert("shop", &loaded, &Disk)
 }
 
 /// Returns the generated stack file, followed by the remarks.

@@ -87,7 +87,7 @@ proptest! {
         changes in prop::collection::vec((any::<prop::sample::Index>(), odd()), 1..4),
     ) {
         let (system, text) = MANIFESTS[which];
-        let mut documents = super::super::read::documents(text).unwrap();
+        let mut documents = skep_compose::import::read::documents(text).unwrap();
         let mut all = Value::Array(std::mem::take(&mut documents));
         for (place, new) in &changes {
             let mut at = place.index(size(&all));
@@ -106,7 +106,7 @@ proptest! {
             let path = folder.path().join("compose.yaml");
             std::fs::write(&path, &file).unwrap();
             let options = Options { files: vec![path], ..Options::default() };
-            let loaded = crate::stack::load(&Disk, &options);
+            let loaded = skep_compose::load(&Disk, &options);
             prop_assert!(loaded.is_ok(), "{}\n{file}", loaded.unwrap_err());
         }
     }

@@ -6,8 +6,8 @@ use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use skep_proto::companions;
@@ -43,7 +43,7 @@ impl Memory {
 
     /// Mounts the tmpfs, unless the folder is in memory already. Idempotent.
     pub fn open(&self) -> io::Result<()> {
-        let mut ready = self.ready.lock().unwrap_or_else(|e| e.into_inner());
+        let mut ready = self.ready.lock();
         if *ready {
             return Ok(());
         }
@@ -145,7 +145,7 @@ impl Memory {
 
     /// Removes all secrets and configs, and unmounts the tmpfs.
     pub fn close(&self) {
-        let mut ready = self.ready.lock().unwrap_or_else(|e| e.into_inner());
+        let mut ready = self.ready.lock();
         *ready = false;
         self.sweep(&BTreeSet::new());
         if is_own(&self.folder).unwrap_or(false) {

@@ -7,8 +7,8 @@ mod memory;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::files::Holdings;
 use skep_proto::v1::{Assignment, Assignments, File, FileReference, Kind};
 
@@ -60,7 +60,7 @@ impl Files {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Stores secrets and configs from a leader, for the assignments that follow.

@@ -2,8 +2,9 @@
 //! required.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skep_proto::Result;
 use skep_proto::seal::Key;
 
@@ -83,8 +84,8 @@ impl Keeper {
         *self.wrap() = Wrap::default();
     }
 
-    fn wrap(&self) -> std::sync::MutexGuard<'_, Wrap> {
-        self.wrap.lock().unwrap_or_else(PoisonError::into_inner)
+    fn wrap(&self) -> parking_lot::MutexGuard<'_, Wrap> {
+        self.wrap.lock()
     }
 }
 

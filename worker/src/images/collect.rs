@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use bollard::query_parameters::RemoveImageOptionsBuilder;
 use serde::{Deserialize, Serialize};
 use skep_proto::v1::NeededImages;
@@ -74,7 +75,7 @@ impl Collector {
     }
 
     fn write(&self, change: impl FnOnce(&mut Book)) {
-        let mut book = self.book.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut book = self.book.lock();
         change(&mut book);
         let text = serde_json::to_vec(&*book).unwrap_or_default();
         if let Err(error) = std::fs::write(&self.file, text) {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::digest::Digest;
@@ -29,8 +30,8 @@ type Sender = Arc<watch::Sender<Progress>>;
 pub struct Flights(Arc<Mutex<BTreeMap<Digest, Sender>>>);
 
 impl Flights {
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Digest, Sender>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Digest, Sender>> {
+        self.0.lock()
     }
 
     /// Subscribes to the fetch or export of this image, if one is in progress.

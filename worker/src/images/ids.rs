@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use bollard::models::ImageInspect;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -53,8 +53,8 @@ impl Ids {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Book> {
+        self.book.lock()
     }
 
     /// Returns the engine's own id of the image `id`, if the engine has it.

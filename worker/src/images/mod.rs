@@ -21,9 +21,10 @@ mod spool;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_proto::transport::{Credentials, Peer, Trust, dial_lazy, listen};
 use skep_proto::v1::images_client::ImagesClient;
 use skep_proto::v1::{
@@ -321,8 +322,8 @@ impl Images {
         Ok(images)
     }
 
-    fn known(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Digest>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn known(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Digest>> {
+        self.known.lock()
     }
 
     fn remember(&self, name: &str, id: Digest) {

@@ -2,9 +2,9 @@
 //! often contain passwords, so knowing an image's id is not enough.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_proto::v1::MayReadRequest;
 use skep_proto::v1::images_client::ImagesClient;
 use skep_proto::{Error, Result};
@@ -25,13 +25,13 @@ pub struct Permits(Mutex<BTreeMap<(String, Digest), Instant>>);
 
 impl Permits {
     fn holds(&self, reader: &str, id: &Digest, now: Instant) -> bool {
-        let permits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let permits = self.0.lock();
         let until = permits.get(&(reader.to_owned(), id.clone()));
         until.is_some_and(|until| *until > now)
     }
 
     fn give(&self, reader: &str, id: &Digest, now: Instant) {
-        let mut permits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut permits = self.0.lock();
         if permits.len() >= PERMITS_MAX {
             permits.retain(|_, until| *until > now);
         }
@@ -103,6 +103,6 @@ mod tests {
         for n in 0..2 * PERMITS_MAX {
             permits.give(&n.to_string(), &id("1"), now);
         }
-        assert_eq!(permits.0.lock().unwrap().len(), PERMITS_MAX);
+        assert_eq!(permits.0.lock().len(), PERMITS_MAX);
     }
 }

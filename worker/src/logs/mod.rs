@@ -4,8 +4,9 @@
 mod publish;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::transport::Credentials;
 use skep_proto::v1::{LogSubscription, LogsPublished};
 use tokio::sync::mpsc;
@@ -104,7 +105,7 @@ impl Publishers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Open>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Names of the tasks on this host, for its metrics.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use skep_proto::v1::{Assignment, Assignments};
 
 use crate::runtime::container_name;
@@ -47,13 +48,13 @@ pub struct Labels(RwLock<BTreeMap<String, Arc<Named>>>);
 impl Labels {
     /// Adds the names of tasks that were restored after a restart.
     pub fn keep<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
-        let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.write();
         held.extend(assignments.map(|a| (a.task_id.clone(), Arc::new(a.into()))));
     }
 
     /// Updates the tasks' names from changed assignments.
     pub fn told(&self, change: &Assignments) {
-        let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.write();
         if change.full {
             held.clear();
         }
@@ -65,7 +66,7 @@ impl Labels {
 
     /// Returns a task's names.
     pub fn of(&self, task_id: &str) -> Option<Arc<Named>> {
-        let held = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let held = self.0.read();
         held.get(task_id).cloned()
     }
 }

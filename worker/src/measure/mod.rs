@@ -14,9 +14,10 @@ mod traffic;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use skep_proto::companions;
 use skep_proto::v1::{ConnectionCount, LoadBatch, LoadReading, TaskLoad, TaskReport, TaskState};
@@ -126,7 +127,7 @@ impl Loads {
     }
 
     fn kept(&self) -> MutexGuard<'_, VecDeque<Arc<LoadReading>>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, MutexGuard, PoisonError, RwLockReadGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{MutexGuard, RwLockReadGuard};
 use simple_dns::RCODE;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -195,8 +196,7 @@ impl Desk {
     }
 
     fn book(&self) -> RwLockReadGuard<'_, Book> {
-        let book = self.shared.book.read();
-        book.unwrap_or_else(PoisonError::into_inner)
+        self.shared.book.read()
     }
 
     pub fn reply(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Reply {
@@ -234,8 +234,7 @@ impl Desk {
     }
 
     fn in_vain(&self) -> MutexGuard<'_, BTreeSet<IpAddr>> {
-        let in_vain = self.shared.in_vain.lock();
-        in_vain.unwrap_or_else(PoisonError::into_inner)
+        self.shared.in_vain.lock()
     }
 
     async fn forward(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {

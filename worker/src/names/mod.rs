@@ -19,8 +19,9 @@ mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, RwLock};
 use skep_proto::v1::NetworkReport;
 use tokio::sync::watch;
 
@@ -100,10 +101,8 @@ async fn serve_gateways(
         shared
             .book
             .write()
-            .unwrap_or_else(PoisonError::into_inner)
             .update(now);
-        let in_vain = shared.in_vain.lock();
-        in_vain.unwrap_or_else(PoisonError::into_inner).clear();
+        shared.in_vain.lock().clear();
         shared.news.send_replace(());
         // Old listeners stop first, because another network may have the same address.
         listeners.retain(|at, _| wanted.contains(at));

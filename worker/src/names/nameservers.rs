@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{PoisonError, RwLock};
 
+use parking_lot::RwLock;
 use skep_proto::v1::{Assignment, Assignments};
 
 /// DNS servers by task id; tasks without any are absent.
@@ -17,13 +17,13 @@ pub struct Nameservers {
 impl Nameservers {
     /// Adds the DNS servers of tasks restored after a restart.
     pub fn keep<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
-        let mut held = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.tasks.write();
         held.extend(assignments.filter_map(named));
     }
 
     /// Updates the tasks' DNS servers from changed assignments.
     pub fn told(&self, change: &Assignments) {
-        let mut held = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.tasks.write();
         if change.full {
             held.clear();
         }
@@ -41,8 +41,7 @@ impl Nameservers {
     /// Sets the DNS servers of a container that is no task; removes them once it is on no network.
     pub fn of_container(&self, id: &str, servers: &[String], is_there: bool) {
         let servers: Vec<SocketAddr> = servers.iter().filter_map(|text| server(text)).collect();
-        let held = self.containers.write();
-        let mut held = held.unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.containers.write();
         match servers.is_empty() || !is_there {
             true => held.remove(id),
             false => held.insert(id.to_owned(), servers),
@@ -52,7 +51,7 @@ impl Nameservers {
     /// Returns the DNS servers of a task or another container; empty: use the host's.
     pub(super) fn of(&self, id: Option<&str>) -> Vec<SocketAddr> {
         let found = |held: &RwLock<HashMap<String, Vec<SocketAddr>>>| {
-            let held = held.read().unwrap_or_else(PoisonError::into_inner);
+            let held = held.read();
             held.get(id?).cloned()
         };
         let found = found(&self.tasks).or_else(|| found(&self.containers));

@@ -23,9 +23,10 @@ pub mod tables;
 mod wireguard;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_proto::v1::{
     AttachedContainers, Encryption, HeldConnections, HostNetwork, NetworkReport, NetworkTables,
     Unheard,
@@ -111,7 +112,7 @@ impl Networks {
     }
 
     fn wireguard(&self) -> wireguard::Wireguard {
-        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.lock();
         let keys = { keys }.take();
         wireguard::Wireguard::new(&self.node_id, keys, self.encryption.clone())
     }

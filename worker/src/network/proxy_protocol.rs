@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use nix::sys::socket::{SockaddrIn, SockaddrIn6, getsockopt, sockopt};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::AsyncWriteExt;
@@ -67,7 +68,7 @@ pub async fn keep(networks: Arc<Networks>) {
     loop {
         let now = tables.borrow_and_update().clone();
         let is_wanted = {
-            let mut ways = shared.ways.write().unwrap_or_else(PoisonError::into_inner);
+            let mut ways = shared.ways.write();
             for (key, ..) in differences(&known.backends, &now.backends) {
                 let served = Served::of(&now, key);
                 let ports = served.map(|served| served.announced(&networks.node_id));
@@ -168,7 +169,7 @@ async fn pass_on(
 /// days after it has changed.
 async fn connect(client: IpAddr, port: u16, shared: &Shared) -> io::Result<(TcpStream, u32)> {
     let ways = {
-        let all = shared.ways.read().unwrap_or_else(PoisonError::into_inner);
+        let all = shared.ways.read();
         all.values().find_map(|ports| ports.get(&port).cloned())
     };
     // Refuses connections to the proxy's own port, which is not a published one.

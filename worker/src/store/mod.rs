@@ -14,9 +14,10 @@ mod journal;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use skep_proto::Error;
 use skep_proto::format::{self, Format};
@@ -121,7 +122,7 @@ impl Store {
     }
 
     fn lock(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     /// Queues the state of a task for writing.
@@ -239,8 +240,9 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::v1::{ContainerSpec, TaskState};
+
+    use super::*;
 
     fn assignment(task_id: &str, auth: &str) -> Assignment {
         Assignment {

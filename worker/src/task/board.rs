@@ -3,9 +3,9 @@
 //! tasks, however long no leader is reachable.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::v1::{CompanionStatus, TaskReport, TaskState, TaskStatus};
 use tokio::sync::Notify;
 
@@ -50,7 +50,7 @@ pub struct Board {
 
 impl Board {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Sets a task's newest status, and the name or id of its container.

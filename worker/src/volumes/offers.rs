@@ -2,9 +2,10 @@
 //! and names the one node that may read it, once.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::v1::{OfferVolume, ReadVolume};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -41,7 +42,7 @@ impl Drop for Held {
 
 impl Offers {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Offer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Offers a volume until the returned value is dropped.

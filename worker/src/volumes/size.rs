@@ -8,9 +8,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use futures_util::stream::{self, StreamExt};
 use skep_proto::v1::Volume;
 
@@ -28,7 +29,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 static STALLED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 fn stalled() -> MutexGuard<'static, BTreeSet<String>> {
-    STALLED.lock().unwrap_or_else(PoisonError::into_inner)
+    STALLED.lock()
 }
 
 /// Returns the volumes with their sizes, as far as they are mounted and their disks answer.

@@ -2,9 +2,10 @@
 //! it can be killed with all its connections.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skep_proto::transport::{Credentials, accept};
 use skep_proto::v1::dispatch_server::{Dispatch, DispatchServer};
 use skep_proto::v1::images_server::{Images, ImagesServer};
@@ -64,7 +65,7 @@ impl Leader {
             .unwrap();
         let service = Service::default();
         {
-            let mut seen = service.0.lock().unwrap();
+            let mut seen = service.0.lock();
             seen.term = term;
             seen.leads = true;
         }
@@ -91,7 +92,7 @@ impl Leader {
     }
 
     pub fn seen<T>(&self, read: impl FnOnce(&mut Seen) -> T) -> T {
-        read(&mut self.service.0.lock().unwrap())
+        read(&mut self.service.0.lock())
     }
 
     /// Kills the leader: every connection is reset.
@@ -175,7 +176,7 @@ impl Drop for Leader {
 
 impl Service {
     fn refuse(&self) -> Result<(), Status> {
-        let seen = self.0.lock().unwrap();
+        let seen = self.0.lock();
         if seen.leads {
             return Ok(());
         }
@@ -189,7 +190,7 @@ impl Service {
     }
 
     fn reports(&self, reports: Vec<TaskReport>) {
-        let mut seen = self.0.lock().unwrap();
+        let mut seen = self.0.lock();
         for report in reports {
             let status = report.status.unwrap_or_default();
             seen.history.push((report.task_id.clone(), status.state()));
@@ -200,7 +201,7 @@ impl Service {
 
     async fn converse(self, mut up: Streaming<WorkerMessage>, down: Answers) {
         let say = async |message: Down| {
-            let term = self.0.lock().unwrap().term;
+            let term = self.0.lock().term;
             let message = LeaderMessage {
                 term,
                 message: Some(message),
@@ -212,7 +213,7 @@ impl Service {
                 Some(Up::Hello(hello)) => {
                     self.reports(hello.tasks);
                     let (managers, put) = {
-                        let mut seen = self.0.lock().unwrap();
+                        let mut seen = self.0.lock();
                         seen.description = hello.description;
                         seen.sessions += 1;
                         seen.session = Some(down.clone());
@@ -237,7 +238,7 @@ impl Service {
                 }
                 Some(Up::Statuses(batch)) => {
                     self.reports(batch.reports);
-                    if !self.0.lock().unwrap().withhold_acks {
+                    if !self.0.lock().withhold_acks {
                         say(Down::StatusAck(StatusAck {
                             sequence: batch.sequence,
                         }))
@@ -245,19 +246,19 @@ impl Service {
                     }
                 }
                 Some(Up::Description(description)) => {
-                    self.0.lock().unwrap().description = Some(description);
+                    self.0.lock().description = Some(description);
                 }
                 Some(Up::Goodbye(_)) => {
-                    self.0.lock().unwrap().said_goodbye = true;
+                    self.0.lock().said_goodbye = true;
                     break;
                 }
                 Some(Up::Load(batch)) => {
-                    self.0.lock().unwrap().readings.extend(batch.readings);
+                    self.0.lock().readings.extend(batch.readings);
                 }
                 Some(Up::Network(_) | Up::Held(_) | Up::Probe(_)) | None => {}
             }
         }
-        self.0.lock().unwrap().session = None;
+        self.0.lock().session = None;
     }
 }
 
@@ -288,7 +289,7 @@ impl Dispatch for Service {
             let mut beats = request.into_inner();
             while let Ok(Some(beat)) = beats.message().await {
                 let term = {
-                    let mut seen = service.0.lock().unwrap();
+                    let mut seen = service.0.lock();
                     seen.heartbeats += 1;
                     seen.term
                 };
@@ -318,7 +319,7 @@ impl Dispatch for Service {
     ) -> Result<Response<PublishLogsResponse>, Status> {
         let mut published = request.into_inner();
         while let Some(message) = published.message().await? {
-            let mut seen = self.0.lock().unwrap();
+            let mut seen = self.0.lock();
             seen.lines.extend(message.lines);
             if !message.error.is_empty() {
                 seen.log_errors.push(message.error);
@@ -338,7 +339,7 @@ impl Images for Service {
         &self,
         _: Request<LocateImageRequest>,
     ) -> Result<Response<ImageSources>, Status> {
-        Ok(Response::new(self.0.lock().unwrap().images.clone()))
+        Ok(Response::new(self.0.lock().images.clone()))
     }
 
     async fn may_read(
@@ -352,7 +353,7 @@ impl Images for Service {
         &self,
         _: Request<NeededImagesRequest>,
     ) -> Result<Response<NeededImages>, Status> {
-        let seen = self.0.lock().unwrap();
+        let seen = self.0.lock();
         let containers = seen
             .assignments
             .values()

@@ -2,9 +2,9 @@
 //! after this manager's certificate has changed.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
 use skep_proto::v1::raft_client::RaftClient;
 use tokio::runtime::Handle;
@@ -55,7 +55,7 @@ impl Peers {
         let addrs = members
             .iter()
             .map(|(id, member)| (*id, member.addr.clone()));
-        *self.addrs.lock().unwrap_or_else(PoisonError::into_inner) = addrs.collect();
+        *self.addrs.lock() = addrs.collect();
     }
 
     /// Returns a client for a manager. It dials on the first call, and again on the next call after a
@@ -67,12 +67,11 @@ impl Peers {
         lane: Lane,
     ) -> RaftClient<Channel> {
         let certificate = self.credentials.cert_pem();
-        let addrs = self.addrs.lock().unwrap_or_else(PoisonError::into_inner);
+        let addrs = self.addrs.lock();
         let addr = addrs.get(&id).map_or(addr, String::as_str);
         let mut connections = self
             .connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         if let Some(known) = connections.get(&(id, lane))
             && known.addr == addr
             && known.certificate == certificate
@@ -121,7 +120,6 @@ impl Peers {
     pub(in crate::consensus) fn forget(&self, id: RaftId) {
         self.connections
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .retain(|(known, _), _| *known != id);
     }
 }

@@ -1,8 +1,9 @@
 //! State machine: applies log entries, publishes the state to readers and persists it.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -137,7 +138,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             std::mem::take(&mut self.world),
         );
         let file = blocking(move || snapshot::write(&place, &at, &world)).await?;
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.newest.lock();
         if newest
             .as_ref()
             .is_none_or(|(other, _)| other.last_log_id <= self.at.last_log_id)
@@ -202,7 +203,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         .await?;
         let before = std::mem::replace(&mut self.world, world);
         self.at = meta.clone();
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Some((meta.clone(), file));
+        *self.newest.lock() = Some((meta.clone(), file));
         self.publish();
         // One entry of the change feed stands for all the transactions that the snapshot skips.
         let applied = Applied {
@@ -215,7 +216,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let newest = self.newest.lock();
         Ok(newest.as_ref().map(|(meta, file)| Snapshot {
             meta: meta.clone(),
             snapshot: file.clone(),

@@ -38,8 +38,9 @@ mod watermark;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
+use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB};
 use tokio_util::sync::{CancellationToken, DropGuard};
 

@@ -1,8 +1,9 @@
 //! Encryption of a store's values and files.
 
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use skep_proto::seal::{self, Key, sealed_with};
 
 use crate::keys::ManagerKeys;
@@ -30,12 +31,12 @@ impl Sealer {
 
     /// Blocks re-encryption while a value is encrypted and written.
     pub(super) fn sealing(&self) -> RwLockReadGuard<'_, ()> {
-        self.anew.read().unwrap_or_else(PoisonError::into_inner)
+        self.anew.read()
     }
 
     /// Blocks all other writes.
     pub(super) fn alone(&self) -> RwLockWriteGuard<'_, ()> {
-        self.anew.write().unwrap_or_else(PoisonError::into_inner)
+        self.anew.write()
     }
 
     /// Returns the key that encrypts new data.

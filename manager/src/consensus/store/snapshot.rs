@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
@@ -234,8 +234,7 @@ pub fn write(place: &Place, meta: &SnapshotMeta, world: &World) -> io::Result<Sn
 pub fn adopt(place: &Place, whole: &SnapshotFile, meta: &SnapshotMeta) -> io::Result<SnapshotFile> {
     let _adopting = place
         .adopting
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+        .lock();
     let _sealing = place.sealer().sealing();
     let (folder, name) = (place.snapshots(), name_of(meta));
     let path = folder.join(&name);

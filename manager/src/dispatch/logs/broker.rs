@@ -1,8 +1,9 @@
 //! Registry of all log subscriptions of this leadership term.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skep_proto::v1::{LogsRequest, LogsResponse};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
@@ -49,8 +50,8 @@ impl Broker {
         self.lock().get(&serial).cloned()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Arc<Subscription>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<u64, Arc<Subscription>>> {
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,9 @@
 //! One log subscription: requests lines from nodes, reports gaps, and ends finished requests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::turns::Turns;
@@ -63,7 +63,7 @@ impl Subscription {
     }
 
     pub fn book(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock()
     }
 
     /// Relays a node's lines, once no other node has older ones and the reader has room. Returns

@@ -21,7 +21,8 @@ pub use tables::Told;
 pub use unlist::Unlisting;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Subscriptions of nodes to network changes. They are not removed when a session ends, because a
 /// node without a session is skipped on delivery.
@@ -82,6 +83,6 @@ impl Interests {
     }
 
     fn with<T>(&self, with: impl FnOnce(&mut Wanted) -> T) -> T {
-        with(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        with(&mut self.0.lock())
     }
 }

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use bytes::Bytes;
 use prost::Message as _;
 use skep_proto::access::held;
@@ -130,7 +131,7 @@ impl Parts {
     }
 
     fn with_known<T>(&self, with: impl FnOnce(&mut BTreeMap<Part, Weak<Encoded>>) -> T) -> T {
-        with(&mut self.known.lock().unwrap_or_else(PoisonError::into_inner))
+        with(&mut self.known.lock())
     }
 }
 

@@ -5,8 +5,9 @@
 //! kernel has applied them. A silent host delays this no longer than the workers' own timeout.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skep_proto::v1::{Node, NodeState};
 
 use crate::dispatch::reign::Reign;
@@ -66,7 +67,7 @@ impl Unlisting {
     }
 
     fn with<T>(&self, with: impl FnOnce(&mut VecDeque<Waiting>) -> T) -> T {
-        with(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        with(&mut self.0.lock())
     }
 }
 

@@ -9,17 +9,17 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{RemoveNetwork, RemoveService, Service, SetStopped, VolumeKind};
 use skep_proto::{Code, Error, Result};
+use skep_docker::import::plan::{ExistingNames, text};
+use skep_docker::import::volumes::same_host;
+use skep_docker::import::takeover::old::{
+    Activity, OldService, OldSwarm, has_ended, is_running, is_wanted,
+};
+use skep_docker::import::takeover::pause::replicas;
+use skep_docker::import::takeover::setup::{convert, kept_subnets};
+use skep_docker::import::takeover::{LABEL, NewSwarm, is_pending};
 
 use super::{POLL_INTERVAL, PROXY_WAIT, Takeover, read};
 use crate::cli::{CommandError, CommandResult, Exit};
-use crate::import::docker::{ExistingNames, text};
-use crate::import::docker_volumes::same_host;
-use crate::import::takeover::old::{
-    Activity, OldService, OldSwarm, has_ended, is_running, is_wanted,
-};
-use crate::import::takeover::pause::replicas;
-use crate::import::takeover::setup::{convert, kept_subnets};
-use crate::import::takeover::{LABEL, NewSwarm, is_pending};
 use crate::ui::Ui;
 
 const UNFINISHED: &str = "going back is unfinished: run the command again with --back";

@@ -11,15 +11,15 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HostCheck, ReplaceTask, Service, Task, TaskState};
 use skep_proto::{Error, Result};
+use skep_docker::import::plan::text;
+use skep_docker::import::takeover::LABEL;
+use skep_docker::import::takeover::old::{Activity, OldService, OldSwarm, has_ended, tasks_of};
+use skep_docker::import::takeover::setup::Setup;
+use skep_docker::import::takeover::watch::{Status, Watch};
 
 use super::{PROXY_WAIT, Signals, Takeover, timeout};
 use crate::cli::CommandResult;
 use crate::cli::node::change;
-use crate::import::docker::text;
-use crate::import::takeover::LABEL;
-use crate::import::takeover::old::{Activity, OldService, OldSwarm, has_ended, tasks_of};
-use crate::import::takeover::setup::Setup;
-use crate::import::takeover::watch::{Status, Watch};
 use crate::ui::{Progress, Ui};
 
 /// Interval between attempts of the command that verifies.

@@ -15,15 +15,15 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, Kind, Service, ServiceSpec, Task, UpdateService, VolumesRequest};
 use skep_proto::{Code, Error, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use skep_client::{Client, term};
+use skep_docker::import::plan::text;
+use skep_docker::import::takeover::NewSwarm;
+use skep_docker::import::takeover::old::{Activity, OldService, OldSwarm, is_running, tasks_of};
+use skep_docker::import::takeover::setup::{Findings, Setup, check_return, create_file};
 
 use super::swarm::DockerSwarm;
 use crate::cli::service::registry::authorize;
 use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
-use crate::client::{Client, term};
-use crate::import::docker::text;
-use crate::import::takeover::NewSwarm;
-use crate::import::takeover::old::{Activity, OldService, OldSwarm, is_running, tasks_of};
-use crate::import::takeover::setup::{Findings, Setup, check_return, create_file};
 use crate::ui::Ui;
 
 /// Interval at which both swarms are polled.

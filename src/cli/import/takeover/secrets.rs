@@ -8,12 +8,12 @@ use hyper::Method;
 use serde_json::{Value, json};
 use skep_proto::v1::{FileSpec, Kind};
 use skep_proto::{Code, Error, Result};
+use skep_docker::import::plan::text;
+use skep_docker::import::takeover::READER;
+use skep_docker::import::takeover::old::{OldSwarm, has_ended, is_running};
+use skep_docker::import::takeover::setup::{Setup, create_file};
 
 use super::{POLL_INTERVAL, Signals, Takeover};
-use crate::import::docker::text;
-use crate::import::takeover::READER;
-use crate::import::takeover::old::{OldSwarm, has_ended, is_running};
-use crate::import::takeover::setup::{Setup, create_file};
 use crate::ui::Ui;
 
 /// Longest wait for the exit status of `cat`, once its output has ended.

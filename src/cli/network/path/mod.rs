@@ -9,10 +9,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{Task, TryWays, WaysTried};
 use skep_proto::{Error, Result};
+use skep_client::Client;
 
 use self::walk::{Break, Destination, Scene};
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
-use crate::client::Client;
 use crate::ui::Ui;
 
 /// Trace the path from one task to another, and show where it breaks

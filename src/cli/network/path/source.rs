@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Meta, NetworkAddress, Node, Task, TaskState};
 use skep_proto::{Code, Error, Result};
-
-use crate::client::{Client, term};
+use skep_client::{Client, term};
 
 /// Maximum source tasks of a service, each on a different node.
 const SOURCES_MAX: usize = 8;

@@ -1,8 +1,7 @@
 //! Flag for scheduled backups of the service's volumes.
 
 use skep_proto::v1::{ServiceSpec, VolumeBackup};
-
-use crate::parse;
+use skep_compose::parse;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]

@@ -1,9 +1,9 @@
 //! Flags for the container itself.
 
 use skep_proto::v1::TaskSpec;
+use skep_compose::parse::{self, Pair};
 
 use super::set;
-use crate::parse::{self, Pair};
 
 /// Command, split into words.
 #[derive(Debug, Clone)]

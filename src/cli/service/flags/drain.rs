@@ -1,9 +1,9 @@
 //! Flag for connection draining.
 
 use skep_proto::v1::TaskSpec;
+use skep_compose::parse;
 
 use super::set;
-use crate::parse;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]

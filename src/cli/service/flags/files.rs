@@ -1,9 +1,9 @@
 //! Flags for the secrets and configs of a service.
 
 use skep_proto::v1::{ContainerSpec, FileReference};
+use skep_compose::parse;
 
 use super::alone;
-use crate::parse;
 
 /// Secret and config flags of `create`.
 #[derive(Debug, Default, clap::Args)]

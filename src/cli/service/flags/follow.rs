@@ -1,8 +1,7 @@
 //! Flag for services that stay at the newest image of a tag.
 
 use skep_proto::v1::ServiceSpec;
-
-use crate::parse;
+use skep_compose::parse;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]

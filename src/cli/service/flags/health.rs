@@ -2,9 +2,9 @@
 
 use skep_proto::v1::HealthCheck;
 use skep_proto::{Error, Result};
+use skep_compose::parse;
 
 use super::set;
-use crate::parse;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]

@@ -1,9 +1,9 @@
 //! Flags for a container's privileges and isolation on its host.
 
 use skep_proto::v1::ContainerSpec;
+use skep_compose::parse::{self, SecurityOption};
 
 use super::set;
-use crate::parse::{self, SecurityOption};
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -46,8 +46,9 @@ impl Flags {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Debug, Parser)]
     struct Line {

@@ -2,7 +2,7 @@
 
 use skep_proto::names::Words;
 use skep_proto::v1::service_spec::Mode;
-use skep_proto::v1::{Concurrency, MissedRuns, ReplicatedJob, Schedule, ServiceSpec};
+use skep_proto::v1::{Concurrency, MissedRuns, Schedule, ServiceSpec};
 use skep_proto::{Error, Result};
 
 #[derive(Debug, Default, clap::Args)]
@@ -94,31 +94,6 @@ impl Flags {
     }
 }
 
-/// Possible values of `--mode`.
-pub const MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
-
-/// Returns the mode of a new service. For a replicated job, `replicas` is the number of
-/// completions, and of concurrent tasks unless another flag sets that.
-pub fn mode(word: &str, replicas: Option<u64>) -> Result<Mode> {
-    use skep_proto::v1::{Global, GlobalJob, Replicated};
-    if word.starts_with("global") && replicas.is_some() {
-        return Err(Error::invalid(
-            "--replicas",
-            "replicas can only be used with replicated or replicated-job mode",
-        ));
-    }
-    let count = replicas.unwrap_or(1);
-    Ok(match word {
-        "global" => Mode::Global(Global {}),
-        "global-job" => Mode::GlobalJob(GlobalJob {}),
-        "replicated-job" => Mode::ReplicatedJob(ReplicatedJob {
-            max_concurrent: Some(count.max(1)),
-            total_completions: Some(count),
-        }),
-        _ => Mode::Replicated(Replicated { replicas: count }),
-    })
-}
-
 /// Sets the number of replicas, or of completions for a replicated job.
 pub fn with_replicas(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
     match &mut spec.mode {
@@ -140,7 +115,7 @@ mod tests {
 
     fn job() -> ServiceSpec {
         ServiceSpec {
-            mode: Some(mode("replicated-job", Some(6)).unwrap()),
+            mode: Some(skep_compose::parse::mode("replicated-job", Some(6)).unwrap()),
             ..ServiceSpec::default()
         }
     }

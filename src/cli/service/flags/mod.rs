@@ -2,7 +2,6 @@
 //! differ, since `update` adds items and removes them.
 
 mod backup;
-pub mod capabilities;
 mod container;
 mod drain;
 mod files;
@@ -23,7 +22,7 @@ mod scaling;
 pub use container::{Command, command};
 pub use files::{FileChanges, Files};
 pub use placement::{
-    Create as PlacementLists, Update as PlacementChanges, affinity, text as affinity_text,
+    Create as PlacementLists, Update as PlacementChanges, text as affinity_text,
 };
 use skep_proto::Result;
 use skep_proto::v1::{ContainerSpec, ServiceSpec, TaskSpec};

@@ -2,8 +2,7 @@
 
 use skep_proto::names::Words;
 use skep_proto::v1::{ServiceSpec, WhenBack};
-
-use crate::parse;
+use skep_compose::parse;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -66,8 +65,9 @@ impl Flags {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Debug, Parser)]
     struct Line {

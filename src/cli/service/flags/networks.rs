@@ -6,10 +6,10 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndpointMode, NetworkAttachment, ServiceSpec, TaskSpec};
 use skep_proto::{Code, Result};
+use skep_client::Client;
+use skep_compose::parse::{self, PortSpec};
 
 use super::alone;
-use crate::client::Client;
-use crate::parse::{self, PortSpec};
 
 /// Network flags of `create`.
 #[derive(Debug, Default, clap::Args)]

@@ -3,9 +3,9 @@
 use skep_proto::names::Words;
 use skep_proto::v1::{Condition, Dependency, ServiceSpec};
 use skep_proto::{Error, Result};
+use skep_compose::parse;
 
 use super::alone;
-use crate::parse;
 
 /// Dependency flags of `create`.
 #[derive(Debug, Default, clap::Args)]

@@ -3,9 +3,9 @@
 use skep_proto::v1::{
     Affinity, GenericResource, GpuRequest, Placement, PlacementStrategy, TaskSpec,
 };
+use skep_compose::parse::{self, Parsed};
 
 use super::alone;
-use crate::parse::{self, Parsed};
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -48,10 +48,10 @@ pub struct Create {
     #[arg(long, value_name = "KIND=N", value_parser = generic)]
     generic_resource: Vec<GenericResource>,
     /// Run near tasks of this service (can be repeated)
-    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = affinity)]
+    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::affinity)]
     affinity: Vec<Affinity>,
     /// Run away from tasks of this service (can be repeated)
-    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = affinity)]
+    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::affinity)]
     anti_affinity: Vec<Affinity>,
 }
 
@@ -90,13 +90,13 @@ pub struct Update {
     #[arg(long, value_name = "KIND")]
     generic_resource_rm: Vec<String>,
     /// Run near tasks of this service (can be repeated)
-    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = affinity)]
+    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::affinity)]
     affinity_add: Vec<Affinity>,
     /// Remove the affinity to this service (can be repeated)
     #[arg(long, value_name = "SERVICE")]
     affinity_rm: Vec<String>,
     /// Run away from tasks of this service (can be repeated)
-    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = affinity)]
+    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::affinity)]
     anti_affinity_add: Vec<Affinity>,
     /// Remove the anti-affinity to this service (can be repeated)
     #[arg(long, value_name = "SERVICE")]
@@ -189,28 +189,6 @@ fn generic(text: &str) -> Parsed<GenericResource> {
     })
 }
 
-/// Parses an affinity: `db`, `db@node.labels.rack`, `db:preferred`.
-pub fn affinity(text: &str) -> Parsed<Affinity> {
-    let (rest, preferred) = match text.strip_suffix(":preferred") {
-        Some(rest) => (rest, true),
-        None => (text, false),
-    };
-    let (service, topology) = rest.split_once('@').unwrap_or((rest, ""));
-    let (service, preferred) = match service.strip_suffix(":preferred") {
-        Some(service) => (service, true),
-        None => (service, preferred),
-    };
-    if service.is_empty() || service.contains(':') {
-        return Err("expected SERVICE[@LABEL][:preferred], such as db@node.labels.rack".into());
-    }
-    Ok(Affinity {
-        service: service.to_owned(),
-        preferred,
-        topology: topology.to_owned(),
-        ..Affinity::default()
-    })
-}
-
 /// Parses GPUs as `docker run` does: `2`, `all`, `device=0,1`.
 fn gpus(text: &str) -> Parsed<GpuRequest> {
     let text = text.trim().trim_matches('"');
@@ -246,9 +224,10 @@ pub fn text(rule: &Affinity) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
     use skep_proto::names::Words;
+
+    use super::*;
 
     #[derive(Debug, Parser)]
     struct CreateLine {

@@ -1,8 +1,7 @@
 //! Flags for scaling by load.
 
 use skep_proto::v1::{PrometheusMeasure, ScalePeak, Scaling, ServiceSpec};
-
-use crate::parse;
+use skep_compose::parse;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -82,8 +81,9 @@ impl Flags {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Debug, Parser)]
     struct Line {

@@ -6,8 +6,7 @@ use skep_proto::names::Words;
 use skep_proto::v1::{
     ContainerSpec, FileReference, Mount, MountType, VolumeKind, app_armor, seccomp,
 };
-
-use crate::ui::human;
+use skep_proto::human;
 
 /// Writes the container spec, and the blocks for its capabilities, security and mounts.
 pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
@@ -242,8 +241,9 @@ fn options(mount: &Mount) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::v1::{AppArmor, Device, DnsConfig, Privileges, SeLinuxContext, Seccomp};
+
+    use super::*;
 
     #[test]
     fn whatever_is_set_is_shown() {

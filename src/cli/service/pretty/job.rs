@@ -4,8 +4,7 @@ use std::fmt::{Result, Write};
 
 use skep_proto::names::Words;
 use skep_proto::v1::{JobRun, Service, ServiceSpec};
-
-use crate::ui::human;
+use skep_proto::human;
 
 /// Writes a job's mode, schedule and runs.
 pub(super) fn mode(text: &mut String, service: &Service, spec: &ServiceSpec, now: i64) -> Result {
@@ -91,11 +90,12 @@ pub(super) fn start_order(text: &mut String, spec: &ServiceSpec) -> Result {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::cli::rows::tests::{NOW, service as example};
     use skep_proto::v1::{
         Condition, Dependency, ReplicatedJob, Schedule, ScheduleStatus, service_spec::Mode,
     };
+
+    use super::*;
+    use crate::cli::rows::tests::{NOW, service as example};
 
     const MINUTE: i64 = 60_000_000_000;
 

@@ -13,9 +13,9 @@ use skep_proto::v1::{Task, TaskState, TerminalSize};
 use skep_proto::{Code, Error, Result};
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
+use skep_client::{Client, ContainerMessage, ContainerStream, Speaker, term};
 
 use crate::cli::{CommandError, CommandResult, Exit};
-use crate::client::{Client, ContainerMessage, ContainerStream, Speaker, term};
 use crate::ui::{Ui, terminal};
 
 /// Buffer size for reads from stdin, in bytes.

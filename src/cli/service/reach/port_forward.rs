@@ -10,9 +10,9 @@ use skep_proto::{Error, Result};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
+use skep_client::{Client, ContainerMessage, ContainerStream};
 
 use crate::cli::{CommandResult, Session, completion};
-use crate::client::{Client, ContainerMessage, ContainerStream};
 use crate::ui::Ui;
 
 /// Maximum concurrent connections; more wait.

@@ -9,12 +9,13 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{ShowUsage, Task};
 use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
+use skep_client::{Client, ContainerMessage};
+use skep_proto::human;
 
 use super::running;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
-use crate::client::{Client, ContainerMessage};
 use crate::format::{Column, Listing};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Maximum length of one line of usage data, in bytes.
 const LINE_BYTES_MAX: usize = 1 << 20;

@@ -7,10 +7,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ListProcesses, Task};
 use skep_proto::{Error, Result};
+use skep_client::Client;
 
 use super::running;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
-use crate::client::Client;
 use crate::ui::{Ui, table};
 
 /// Maximum concurrent requests to containers.

@@ -8,12 +8,13 @@ use skep_proto::backup::{Decoder, Item};
 use skep_proto::names::Words;
 use skep_proto::v1::Kind;
 use skep_proto::{Error, Result};
+use skep_client::Client;
+use skep_proto::human;
 
 use super::secret::Close;
 use crate::backup::{Lock, Output};
 use crate::cli::{CommandResult, Session};
-use crate::client::Client;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]

@@ -8,13 +8,14 @@ use skep_proto::names::Words;
 use skep_proto::objects::Filed;
 use skep_proto::v1::{BackupHead, Kind, Object, object};
 use skep_proto::{Error, Result};
+use skep_proto::human;
 
 use super::create::counted;
 use super::secret::Open;
 use crate::backup::Input;
 use crate::cli::CommandResult;
 use crate::format::{Column, Listing};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// List the content of a backup, without the values of secrets
 ///

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{BackupOutcome, BackupStatus, Kind, Object, RunBackup, object};
 use skep_proto::{Code, Error, Result};
+use skep_client::Client;
+use skep_compose::parse;
+use skep_proto::human;
 
-use crate::client::Client;
-use crate::parse;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -4,10 +4,10 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use skep_proto::{Error, Result};
+use skep_compose::text;
 
 use crate::backup::{Identity, Input, Lock, Opener, Recipient};
 use crate::cli::file::data;
-use crate::text;
 use crate::ui::secret;
 
 /// Environment variable with the passphrase of backups.

@@ -11,6 +11,7 @@ use skep_proto::v1::{Availability, RestoreOptions, RestoreRequest, SwarmState};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use skep_proto::human;
 
 use self::only::{Source, Wanted};
 use super::backup::secret::Open;
@@ -18,7 +19,7 @@ use super::init::availability;
 use crate::backup::{Content, Input};
 use crate::cli::converge::Waiting;
 use crate::cli::{CommandResult, Session};
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Timeout for reading the backup to its end, after the daemon has answered.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

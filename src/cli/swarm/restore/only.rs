@@ -11,6 +11,8 @@ use skep_proto::v1::{
     ServiceSpec, UpdateFile, UpdateService, object,
 };
 use skep_proto::{Code, Error, Result};
+use skep_client::Client;
+use skep_proto::human;
 
 use super::volumes::Recorded;
 use crate::backup::Content;
@@ -19,8 +21,7 @@ use crate::cli::converge::{Waiting, converge};
 use crate::cli::file::StoredFile;
 use crate::cli::service::plan::{self, DryRun, Outcome};
 use crate::cli::swarm::backup::inspect::name;
-use crate::client::Client;
-use crate::ui::{Ui, human};
+use crate::ui::{Ui};
 
 /// Kinds of objects that `--only` can restore, in the order of their dependencies.
 const KINDS: [Kind; 4] = [Kind::Network, Kind::Secret, Kind::Config, Kind::Service];
@@ -123,7 +124,7 @@ pub async fn run(
     for verb in verbs {
         let is_service = matches!(verb, Verb::CreateService(_) | Verb::UpdateService(_));
         let response = client.write(verb).await?;
-        ui.service_warnings(crate::cli::service::name_in(&response), &response.warnings);
+        ui.service_warnings(skep_client::service_name_in(&response), &response.warnings);
         if is_service {
             converge(ui, client, &response.id, waiting).await?;
         }

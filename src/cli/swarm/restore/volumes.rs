@@ -9,9 +9,9 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     AdoptVolume, ChangeVolume, Node, Object, SwarmVolume, VolumeCopy, VolumeKind, object,
 };
+use skep_client::Client;
 
 use super::only::Step;
-use crate::client::Client;
 
 /// Volumes with a single copy, as a backup records them.
 #[derive(Default)]

@@ -8,10 +8,10 @@ use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{AuditFilter, AuditRequest, RaiseLevel};
 use skep_proto::{Code, Error, Result};
+use skep_client::Client;
 
 use self::plan::{Plan, Seen};
 use crate::cli::{CommandError, CommandResult, Exit, Session};
-use crate::client::Client;
 use crate::ui::Ui;
 
 /// Show in which order to upgrade Skep on the hosts, and which one is next

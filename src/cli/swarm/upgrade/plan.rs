@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State;
 use skep_proto::v1::{Cluster, Node, NodeState, Reachability, Service, Task, TaskState};
+use skep_proto::human;
 
-use crate::ui::human;
 use crate::ui::table::{columns, natural};
 
 /// Age at which a backup is too old to upgrade with, ns.

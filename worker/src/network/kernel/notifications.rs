@@ -8,9 +8,9 @@
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use nix::errno::Errno;
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{
@@ -51,7 +51,7 @@ static CAUSES: Mutex<VecDeque<u32>> = Mutex::new(VecDeque::new());
 
 /// Records a process that we started, and that is about to change the kernel.
 pub fn caused_by(process: u32) {
-    let mut causes = CAUSES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut causes = CAUSES.lock();
     if causes.len() >= CAUSES_MAX {
         causes.pop_front();
     }
@@ -59,7 +59,7 @@ pub fn caused_by(process: u32) {
 }
 
 fn is_own(process: u32) -> bool {
-    let causes = CAUSES.lock().unwrap_or_else(PoisonError::into_inner);
+    let causes = CAUSES.lock();
     causes.contains(&process)
 }
 

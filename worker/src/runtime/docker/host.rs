@@ -2,9 +2,9 @@
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use nix::sys::signal::{self, Signal};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::Pid;
@@ -50,7 +50,7 @@ pub fn kill(id: &str, pid: i64) {
 
 impl Host {
     pub fn set_root(&self, root: Option<String>) {
-        *self.root.lock().unwrap_or_else(PoisonError::into_inner) = root;
+        *self.root.lock() = root;
     }
 
     /// Learns from an inspected container whether the engine's processes are visible.
@@ -73,7 +73,6 @@ impl Host {
         let root = self
             .root
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .clone()?;
         let measure = tokio::task::spawn_blocking(move || statvfs(root.as_str()));
         let measured = tokio::time::timeout(MEASURE_TIMEOUT, measure).await;

@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use skep_proto::v1::HealthCheck;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy, sink};
@@ -189,7 +190,7 @@ impl Probes {
         let Some(check) = label.and_then(|label| serde_json::from_str::<Check>(label).ok()) else {
             return;
         };
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         running.retain(|_, probe| !probe.work.is_finished());
         if view.phase != Phase::Running {
             running.remove(&view.id);
@@ -214,7 +215,7 @@ impl Probes {
             running.insert(view.id.clone(), probe);
             latest
         });
-        let latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = latest.lock();
         (view.health, view.health_output) = latest.clone();
         if is_paused && view.health == Health::Unhealthy {
             // It cannot answer, for example while its volumes are copied.
@@ -238,7 +239,7 @@ async fn repeat(
         let health = record.add(&check, result.is_ok(), start.elapsed());
         let now = (health, result.err().unwrap_or_default());
         let old = {
-            let mut latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut latest = latest.lock();
             std::mem::replace(&mut *latest, now)
         };
         // An unhealthy one is told again, because it may have been paused.

@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
@@ -86,8 +87,7 @@ impl Pulls {
         let key = (image.to_owned(), auth.to_owned());
         let mut under_way = self
             .under_way
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         if let Some(sender) = under_way.get(&key) {
             return sender.subscribe();
         }
@@ -121,8 +121,7 @@ impl Pulls {
     fn forget(&self, key: &Key, if_unwanted: bool) -> bool {
         let mut under_way = self
             .under_way
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         let wanted = under_way.get(key).is_some_and(|s| s.receiver_count() > 0);
         if if_unwanted && wanted {
             return false;

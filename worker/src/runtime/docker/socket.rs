@@ -6,23 +6,12 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use bollard::models::{ContainerCreateBody, Mount, MountType};
+pub use skep_proto::engine_socket::{DISPLACED_NAME, LINKED_NAME, direct_path};
 
 /// Paths at which Docker's clients expect the socket. Both are one file.
 pub const DEFAULT_PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
-/// Name of the daemon's socket beside the default path, while that path is a link to it.
-pub const LINKED_NAME: &str = "docker.skep.sock";
-/// Name of the engine's socket during that time.
-pub const DISPLACED_NAME: &str = "docker.engine.sock";
 /// Label and value with which a container keeps the engine's own socket.
 pub const KEEP_ENGINE: (&str, &str) = ("io.skep.docker-socket", "engine");
-
-/// Returns the path on which the engine itself answers: `path`, unless it is linked to the daemon.
-pub fn direct_path(path: &Path) -> PathBuf {
-    match fs::canonicalize(path) {
-        Ok(real) if real.ends_with(LINKED_NAME) => real.with_file_name(DISPLACED_NAME),
-        _ => path.to_owned(),
-    }
-}
 
 /// Returns the metadata of the socket that `path` leads to; `None` if there is none.
 pub fn socket_at(path: &Path) -> Option<Metadata> {

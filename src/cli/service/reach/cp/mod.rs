@@ -11,9 +11,9 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{ReadFiles, WriteFiles};
 use skep_proto::{Code, Error, Result};
 use tokio::io::AsyncReadExt;
+use skep_client::{Client, ContainerMessage, ContainerStream};
 
 use crate::cli::{CommandError, CommandResult, Session};
-use crate::client::{Client, ContainerMessage, ContainerStream};
 use crate::ui::Ui;
 
 /// Directory bit in the mode that Docker Engine returns for a path.

@@ -1,0 +1,96 @@
+//! Automatic rebalancing, if the operator turned it on. Moves a few tasks
+//! of a service at a time, and only after a cool-down without changes.
+//!
+//! The cool-down is computed from the replicated state, and counts from when a node last came or
+//! went, or the service last got a task.
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Cluster, Rebalance, Service};
+
+use crate::planner::Planner;
+use crate::planner::dirty::Wake;
+use crate::planner::draft::Draft;
+use crate::planner::update;
+use crate::state::cluster::REBALANCE_COOL_DOWN_NS_DEFAULT;
+use crate::state::{Nanos, World};
+use super::{is_uneven, mark, moves};
+
+/// Returns the rebalancing settings, if automatic rebalancing is turned on.
+pub(in crate::planner) fn config(cluster: Option<&Cluster>) -> Option<Rebalance> {
+    let spec = cluster?.spec.as_ref()?;
+    spec.rebalance.filter(|r| r.enabled)
+}
+
+/// Returns when a node last came or went, or the service last got a task.
+fn last_change(world: &World, service: &Service) -> Nanos {
+    let nodes = world
+        .nodes()
+        .filter_map(|n| n.status.as_ref())
+        .map(|s| s.since_ns);
+    let tasks = world
+        .tasks_of_service(service.id())
+        .map(|t| t.meta().created_at_ns);
+    nodes.chain(tasks).max().unwrap_or(0)
+}
+
+impl Planner {
+    /// Marks every service's tasks as possibly unevenly spread, after a node came, went or changed.
+    pub(in crate::planner) fn nodes_changed(&mut self, draft: &Draft) {
+        if config(draft.world.cluster().map(AsRef::as_ref)).is_some() {
+            let ids = || draft.world.services().map(|s| s.id().to_owned());
+            self.uneven.extend(ids());
+            self.dirty.services.extend(ids());
+        }
+    }
+
+    /// Retries services whose moves found no node with room, after
+    /// resources were freed. Returns whether there were any such services.
+    pub(in crate::planner) fn room_freed(&mut self) -> bool {
+        let crowded = std::mem::take(&mut self.crowded);
+        let any = !crowded.is_empty();
+        self.dirty.services.extend(crowded);
+        any
+    }
+
+    /// Rebalances a service whose tasks may be unevenly spread, once its cool-down is over.
+    pub(in crate::planner) fn even_out(&mut self, draft: &mut Draft, service: &Service) {
+        if !self.uneven.contains(service.id()) {
+            return;
+        }
+        self.crowded.remove(service.id());
+        let Some(config) = config(draft.world.cluster().map(AsRef::as_ref)) else {
+            self.uneven.remove(service.id());
+            return;
+        };
+        // While tasks still start or move, each of their changes triggers another evaluation.
+        let settled = self.fleets.get(&service.id().into()).is_some_and(|fleet| {
+            fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
+        });
+        let updating = update::began(service).is_some() || update::is_paused(service);
+        if !settled || updating {
+            return;
+        }
+        if !is_uneven(&draft.world, service) {
+            self.uneven.remove(service.id());
+            return;
+        }
+        let cool_down = config
+            .cool_down_ns
+            .unwrap_or(REBALANCE_COOL_DOWN_NS_DEFAULT)
+            .max(0);
+        let due = last_change(&draft.world, service).saturating_add(cool_down);
+        if due > draft.now {
+            let id = service.id().to_owned();
+            self.dirty.wake(due, Wake::Service(id));
+            return;
+        }
+        let found = moves(&draft.world, service, config.max_moves.max(1), draft.now);
+        if found.is_empty() {
+            self.crowded.insert(service.id().to_owned());
+        }
+        for one in found {
+            let applied = draft.patch(mark(service, &one, draft.now));
+            self.observe(&applied);
+        }
+    }
+}

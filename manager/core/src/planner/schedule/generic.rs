@@ -1,0 +1,375 @@
+//! Generic resources: how many a node has of each kind, which ones its tasks hold,
+//! and which the next task gets. GPUs are named resources of the kind `gpu`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_proto::names::GPU_KIND;
+use skep_proto::v1::{GenericResource, Node, TaskSpec};
+
+/// Requested amount of one kind of resource.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::planner) struct Want {
+    pub kind: String,
+    pub amount: Amount,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::planner) enum Amount {
+    Count(i64),
+    /// All resources of the kind that the node has, at least one.
+    All,
+    /// Specific resources, by name or by the part of the name after the last `=`, and a number of
+    /// others.
+    These(Vec<String>, i64),
+}
+
+/// Resources of one kind that tasks hold.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(in crate::planner) struct Taken {
+    pub count: i64,
+    pub names: BTreeMap<String, u32>,
+}
+
+/// Shortfall of a node for a request.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::planner) struct Short {
+    /// Request as shown to users: `2 gpu`, `gpu 0`, `all gpu`.
+    pub wanted: String,
+    pub kind: String,
+    pub missing: i64,
+}
+
+/// Resources that tasks hold on a node, by kind.
+pub(in crate::planner) type TakenOf = BTreeMap<String, Taken>;
+
+/// Resources of one kind that a node has.
+#[derive(Debug, Default)]
+struct Supply<'a> {
+    count: i64,
+    names: BTreeSet<&'a str>,
+}
+
+impl Want {
+    /// Returns all generic resources that a task with this spec requests.
+    pub fn of(task: &TaskSpec) -> Vec<Self> {
+        let mut wants: Vec<Self> = task
+            .generic_resources
+            .iter()
+            .map(|g| Self {
+                kind: g.kind.clone(),
+                amount: match g.names.as_slice() {
+                    [] => Amount::Count(g.count),
+                    names => Amount::These(names.to_vec(), g.count),
+                },
+            })
+            .collect();
+        if let Some(gpus) = &task.gpus {
+            let amount = if !gpus.ids.is_empty() {
+                Amount::These(gpus.ids.clone(), 0)
+            } else if gpus.count < 0 {
+                Amount::All
+            } else {
+                Amount::Count(gpus.count)
+            };
+            wants.push(Self {
+                kind: GPU_KIND.to_owned(),
+                amount,
+            });
+        }
+        wants
+    }
+
+    fn text(&self) -> String {
+        match &self.amount {
+            Amount::Count(count) => format!("{count} {}", self.kind),
+            Amount::All => format!("all {}", self.kind),
+            Amount::These(ids, 0) => format!("{} {}", self.kind, ids.join(", ")),
+            Amount::These(ids, more) => format!("{} {} and {more} more", self.kind, ids.join(", ")),
+        }
+    }
+
+    fn short(&self, missing: i64) -> Short {
+        Short {
+            wanted: self.text(),
+            kind: self.kind.clone(),
+            missing,
+        }
+    }
+
+    fn choose(&self, node: &Node, taken: Option<&Taken>) -> Result<GenericResource, Short> {
+        let supply = supply(node, &self.kind);
+        let given = |count, names| GenericResource {
+            kind: self.kind.clone(),
+            count,
+            names,
+        };
+        let counted = taken.map_or(0, |t| t.count);
+        if supply.names.is_empty() {
+            let free = supply.count.saturating_sub(counted);
+            return match &self.amount {
+                Amount::Count(count) if *count <= free => Ok(given(*count, Vec::new())),
+                Amount::Count(count) => Err(self.short(count - free.max(0))),
+                Amount::All if supply.count > 0 && counted == 0 => {
+                    Ok(given(supply.count, Vec::new()))
+                }
+                Amount::All => Err(self.short(counted.max(1))),
+                Amount::These(ids, _) => Err(self.short(len(ids.len()))),
+            };
+        }
+        let is_free = |name: &&str| !taken.is_some_and(|t| t.names.contains_key(*name));
+        let mut free: Vec<&str> = supply.names.iter().copied().filter(is_free).collect();
+        // Some tasks hold a number of unnamed resources, from before the host had names for them.
+        free.truncate(free.len().saturating_sub(size(counted)));
+        let names: Vec<&str> = match &self.amount {
+            Amount::Count(count) => {
+                let count = size(*count);
+                if free.len() < count {
+                    return Err(self.short(len(count - free.len())));
+                }
+                free.into_iter().take(count).collect()
+            }
+            Amount::All if free.len() == supply.names.len() => free,
+            Amount::All => return Err(self.short(len(supply.names.len() - free.len()))),
+            Amount::These(ids, more) => {
+                let mut chosen = Vec::new();
+                for id in ids {
+                    let is = |name: &&str| *name == id || name.rsplit('=').next() == Some(id);
+                    match free.iter().copied().find(is) {
+                        Some(name) if !chosen.contains(&name) => chosen.push(name),
+                        _ => {}
+                    }
+                }
+                free.retain(|name| !chosen.contains(name));
+                chosen.extend(free.into_iter().take(size(*more)));
+                let wanted = ids.len().saturating_add(size(*more));
+                if chosen.len() < wanted {
+                    return Err(self.short(len(wanted - chosen.len())));
+                }
+                chosen
+            }
+        };
+        Ok(given(0, names.into_iter().map(str::to_owned).collect()))
+    }
+}
+
+/// Returns the resources of `node` that a task with these `wants` gets, or the first shortfall.
+pub(in crate::planner) fn choose(
+    wants: &[Want],
+    node: &Node,
+    taken: &TakenOf,
+) -> Result<Vec<GenericResource>, Short> {
+    wants
+        .iter()
+        .map(|want| want.choose(node, taken.get(&want.kind)))
+        .collect()
+}
+
+/// Adds the resources that a task holds to `taken`; with a negative `sign`, removes them.
+pub(in crate::planner) fn take(taken: &mut TakenOf, held: &[GenericResource], sign: i64) {
+    for resource in held {
+        let of_kind = taken.entry(resource.kind.clone()).or_default();
+        of_kind.count = of_kind.count.saturating_add(sign * resource.count);
+        for name in &resource.names {
+            let users = of_kind.names.entry(name.clone()).or_default();
+            *users = if sign < 0 {
+                users.saturating_sub(1)
+            } else {
+                users.saturating_add(1)
+            };
+            if *users == 0 {
+                of_kind.names.remove(name);
+            }
+        }
+        if *of_kind == Taken::default() {
+            taken.remove(&resource.kind);
+        }
+    }
+}
+
+/// Whether a node still has the resources that a task holds, besides those in `taken`.
+pub(in crate::planner) fn still_there(
+    held: &[GenericResource],
+    node: &Node,
+    taken: &TakenOf,
+) -> bool {
+    held.iter().all(|resource| {
+        let supply = supply(node, &resource.kind);
+        let taken = taken.get(&resource.kind);
+        let counted = taken.map_or(0, |t| t.count);
+        let has = supply.count.max(len(supply.names.len()));
+        counted.saturating_add(resource.count) <= has
+            && resource.names.iter().all(|name| {
+                supply.names.contains(name.as_str())
+                    && !taken.is_some_and(|t| t.names.contains_key(name))
+            })
+    })
+}
+
+fn supply<'a>(node: &'a Node, kind: &str) -> Supply<'a> {
+    let mut supply = Supply::default();
+    let all = node.description.iter().flat_map(|d| &d.generic);
+    for resource in all.filter(|g| g.kind == kind) {
+        supply.count = supply.count.saturating_add(resource.count.max(0));
+        supply
+            .names
+            .extend(resource.names.iter().map(String::as_str));
+    }
+    supply
+}
+
+fn len(count: usize) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}
+
+fn size(count: i64) -> usize {
+    usize::try_from(count.max(0)).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::v1::{GpuRequest, NodeDescription};
+
+    use super::*;
+
+    fn node(generic: &[(&str, i64, &[&str])]) -> Node {
+        Node {
+            description: Some(NodeDescription {
+                generic: generic
+                    .iter()
+                    .map(|(kind, count, names)| GenericResource {
+                        kind: (*kind).into(),
+                        count: *count,
+                        names: names.iter().map(|n| (*n).to_owned()).collect(),
+                    })
+                    .collect(),
+                ..NodeDescription::default()
+            }),
+            ..Node::default()
+        }
+    }
+
+    fn count(kind: &str, count: i64) -> Vec<Want> {
+        vec![Want {
+            kind: kind.into(),
+            amount: Amount::Count(count),
+        }]
+    }
+
+    #[test]
+    fn named_ones_are_given_by_name_and_only_once() {
+        let node = node(&[("GPU", 0, &["b", "a", "c"])]);
+        let mut taken = TakenOf::new();
+        let first = choose(&count("GPU", 2), &node, &taken).unwrap();
+        assert_eq!(first[0].names, ["a", "b"]);
+        take(&mut taken, &first, 1);
+        let short = choose(&count("GPU", 2), &node, &taken).unwrap_err();
+        assert_eq!((short.wanted.as_str(), short.missing), ("2 GPU", 1));
+        take(&mut taken, &first, -1);
+        assert_eq!(taken, TakenOf::new());
+    }
+
+    #[test]
+    fn a_task_may_say_which_ones_it_wants() {
+        let node = node(&[("FPGA", 0, &["a", "b"])]);
+        let wants = Want::of(&TaskSpec {
+            generic_resources: vec![GenericResource {
+                kind: "FPGA".into(),
+                count: 0,
+                names: vec!["b".into()],
+            }],
+            ..TaskSpec::default()
+        });
+        let mut taken = TakenOf::new();
+        let given = choose(&wants, &node, &taken).unwrap();
+        assert_eq!(given[0].names, ["b"]);
+        take(&mut taken, &given, 1);
+        let short = choose(&wants, &node, &taken).unwrap_err();
+        assert_eq!((short.wanted.as_str(), short.missing), ("FPGA b", 1));
+    }
+
+    #[test]
+    fn a_count_beside_names_asks_for_that_many_others() {
+        let wants = Want::of(&TaskSpec {
+            generic_resources: vec![GenericResource {
+                kind: "GPU".into(),
+                count: 1,
+                names: vec!["a".into()],
+            }],
+            ..TaskSpec::default()
+        });
+        let on = |names: &[&str]| choose(&wants, &node(&[("GPU", 0, names)]), &TakenOf::new());
+        assert_eq!(on(&["a", "b", "c"]).unwrap()[0].names, ["a", "b"]);
+        for names in [&["a"][..], &["b", "c"]] {
+            let short = on(names).unwrap_err();
+            assert_eq!(short.wanted, "GPU a and 1 more");
+            assert_eq!(short.missing, 1);
+        }
+    }
+
+    #[test]
+    fn discrete_ones_are_counted() {
+        let node = node(&[("SSD", 3, &[])]);
+        let mut taken = TakenOf::new();
+        let two = choose(&count("SSD", 2), &node, &taken).unwrap();
+        assert_eq!((two[0].count, two[0].names.len()), (2, 0));
+        take(&mut taken, &two, 1);
+        assert!(choose(&count("SSD", 1), &node, &taken).is_ok());
+        assert_eq!(
+            choose(&count("SSD", 3), &node, &taken).unwrap_err().missing,
+            2
+        );
+        assert_eq!(
+            choose(&count("ssd", 1), &node, &taken).unwrap_err().missing,
+            1
+        );
+    }
+
+    #[test]
+    fn gpus_are_asked_for_by_number_all_or_by_id() {
+        let node = node(&[("gpu", 0, &["nvidia.com/gpu=0", "nvidia.com/gpu=1"])]);
+        let ask = |count, ids: &[&str]| {
+            Want::of(&TaskSpec {
+                gpus: Some(GpuRequest {
+                    count,
+                    ids: ids.iter().map(|i| (*i).to_owned()).collect(),
+                }),
+                ..TaskSpec::default()
+            })
+        };
+        let mut taken = TakenOf::new();
+        let names = |got: Vec<GenericResource>| got[0].names.clone();
+        assert_eq!(
+            names(choose(&ask(0, &["1"]), &node, &taken).unwrap()),
+            ["nvidia.com/gpu=1"]
+        );
+        assert_eq!(
+            names(choose(&ask(-1, &[]), &node, &taken).unwrap()).len(),
+            2
+        );
+        let one = choose(&ask(1, &[]), &node, &taken).unwrap();
+        take(&mut taken, &one, 1);
+        assert_eq!(
+            choose(&ask(-1, &[]), &node, &taken).unwrap_err().wanted,
+            "all gpu"
+        );
+        let both = choose(&ask(0, &["0", "1"]), &node, &taken).unwrap_err();
+        assert_eq!((both.wanted.as_str(), both.missing), ("gpu 0, 1", 1));
+    }
+
+    #[test]
+    fn what_is_held_has_to_be_there_still() {
+        let node = node(&[("GPU", 0, &["a"]), ("SSD", 1, &[])]);
+        let held = |kind: &str, count, names: &[&str]| {
+            vec![GenericResource {
+                kind: kind.into(),
+                count,
+                names: names.iter().map(|n| (*n).to_owned()).collect(),
+            }]
+        };
+        let none = TakenOf::new();
+        assert!(still_there(&held("GPU", 0, &["a"]), &node, &none));
+        assert!(!still_there(&held("GPU", 0, &["b"]), &node, &none));
+        assert!(still_there(&held("SSD", 1, &[]), &node, &none));
+        assert!(!still_there(&held("SSD", 2, &[]), &node, &none));
+    }
+}

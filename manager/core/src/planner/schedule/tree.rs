@@ -1,0 +1,255 @@
+//! Placement preferences: a tree of the groups that nodes form by their labels,
+//! one level per preference. The next task goes to the branch with the fewest
+//! tasks of its service, level by level; a branch without room is skipped.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+
+use super::Score;
+use super::nodes::Branch as Leaf;
+
+/// Candidate nodes of one branch of the preference tree, best first.
+pub(super) type Heap = BinaryHeap<Reverse<Score>>;
+
+/// Node for the next task, or the reason why there is none yet.
+pub(super) enum Next {
+    /// The candidate nodes of this branch are needed first, through [`Tree::fill`].
+    Ask(usize),
+    /// The chosen node, with its path in the tree, from the leaf up.
+    Take(Vec<usize>, Score),
+    /// No branch has room.
+    Full,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Tree {
+    /// Live tasks of the service in this subtree.
+    tasks: u32,
+    children: Vec<Tree>,
+    /// Children with room, sorted by number of tasks, then by tie-breaker.
+    open: BTreeSet<(u32, u64, usize)>,
+    ties: Vec<u64>,
+    labels: Vec<String>,
+    /// Index of the label group in its node class; leaves only.
+    leaf: Option<usize>,
+    heap: Option<Heap>,
+    /// Number of tasks that may be placed before the branch is ranked again.
+    takes: usize,
+}
+
+impl Tree {
+    /// Builds the tree over these label groups, with the number of tasks in each. `tie` generates
+    /// tie-breakers.
+    pub fn new(leaves: &[Leaf], tasks: &[u32], mut tie: impl FnMut() -> u64) -> Self {
+        let mut root = Self::default();
+        let mut order: Vec<usize> = (0..leaves.len()).collect();
+        order.sort_by_key(|i| leaves.get(*i).map(|leaf| &leaf.labels));
+        for i in order {
+            if let Some(leaf) = leaves.get(i) {
+                let tasks = tasks.get(i).copied().unwrap_or(0);
+                root.grow(&leaf.labels, i, tasks, &mut tie);
+            }
+        }
+        root.settle();
+        root
+    }
+
+    fn grow(&mut self, way: &[String], leaf: usize, tasks: u32, tie: &mut impl FnMut() -> u64) {
+        self.tasks = self.tasks.saturating_add(tasks);
+        let Some((first, rest)) = way.split_first() else {
+            self.leaf = Some(leaf);
+            return;
+        };
+        // Branches are sorted, so a label that differs from the last child's starts a new child.
+        if self.labels.last() != Some(first) {
+            self.labels.push(first.clone());
+            self.children.push(Self::default());
+            self.ties.push(tie());
+        }
+        if let Some(child) = self.children.last_mut() {
+            child.grow(rest, leaf, tasks, tie);
+        }
+    }
+
+    fn settle(&mut self) {
+        for (i, child) in self.children.iter_mut().enumerate() {
+            child.settle();
+            let tie = self.ties.get(i).copied().unwrap_or(0);
+            self.open.insert((child.tasks, tie, i));
+        }
+    }
+
+    /// Returns the best node for one more task.
+    pub fn next(&mut self) -> Next {
+        if let Some(leaf) = self.leaf {
+            let Some(heap) = self.heap.as_mut().filter(|_| self.takes > 0) else {
+                return Next::Ask(leaf);
+            };
+            self.takes -= 1;
+            return match heap.pop() {
+                Some(Reverse(score)) => Next::Take(Vec::new(), score),
+                None => Next::Full,
+            };
+        }
+        while let Some(&(tasks, tie, i)) = self.open.first() {
+            let Some(child) = self.children.get_mut(i) else {
+                return Next::Full;
+            };
+            match child.next() {
+                Next::Take(mut way, score) => {
+                    way.push(i);
+                    return Next::Take(way, score);
+                }
+                Next::Full => {
+                    self.open.remove(&(tasks, tie, i));
+                }
+                ask @ Next::Ask(_) => return ask,
+            }
+        }
+        Next::Full
+    }
+
+    /// Supplies the candidates that [`Next::Ask`] asked for. `takes`: how
+    /// many tasks they may take before another node of the branch may be
+    /// better. If there are other nodes, that is one per candidate.
+    pub fn fill(&mut self, leaf: usize, heap: Heap, takes: usize) {
+        if self.leaf == Some(leaf) {
+            self.heap = Some(heap);
+            self.takes = takes;
+            return;
+        }
+        // The request came from the first child with room on each level.
+        if let Some(&(_, _, i)) = self.open.first()
+            && let Some(child) = self.children.get_mut(i)
+        {
+            child.fill(leaf, heap, takes);
+        }
+    }
+
+    /// Puts a node back into the heap because its score is worse by now.
+    pub fn put_back(&mut self, way: &[usize], score: Score) {
+        match way.split_last() {
+            Some((&i, rest)) => {
+                if let Some(child) = self.children.get_mut(i) {
+                    child.put_back(rest, score);
+                }
+            }
+            None => {
+                if let Some(heap) = &mut self.heap {
+                    heap.push(Reverse(score));
+                    self.takes = self.takes.saturating_add(1);
+                }
+            }
+        }
+    }
+
+    /// Records that the node took a task. `again`: its new score, if it
+    /// has room for another one. `way`: the path from [`Next::Take`].
+    pub fn taken(&mut self, way: &[usize], again: Option<Score>) {
+        self.tasks = self.tasks.saturating_add(1);
+        let Some((&i, rest)) = way.split_last() else {
+            if let (Some(heap), Some(score)) = (&mut self.heap, again) {
+                heap.push(Reverse(score));
+            }
+            return;
+        };
+        let tie = self.ties.get(i).copied().unwrap_or(0);
+        if let Some(child) = self.children.get_mut(i) {
+            self.open.remove(&(child.tasks, tie, i));
+            child.taken(rest, again);
+            self.open.insert((child.tasks, tie, i));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn leaves(paths: &[&[&str]]) -> Vec<Leaf> {
+        paths
+            .iter()
+            .map(|path| Leaf {
+                labels: path.iter().map(|l| (*l).to_owned()).collect(),
+                nodes: BTreeSet::new(),
+            })
+            .collect()
+    }
+
+    fn score(here: u64, number: usize) -> Score {
+        Score {
+            here,
+            number,
+            ..Score::default()
+        }
+    }
+
+    /// Places `count` tasks. Each leaf is one node, with room for this many.
+    fn place(leaves: &[Leaf], before: &[u32], room: &[u32], count: u32) -> Vec<u32> {
+        let mut tree = Tree::new(leaves, before, || 0);
+        let mut tasks = before.to_vec();
+        let mut left = room.to_vec();
+        for _ in 0..count {
+            loop {
+                match tree.next() {
+                    Next::Ask(leaf) => {
+                        let mut heap = Heap::new();
+                        if left[leaf] > 0 {
+                            heap.push(Reverse(score(0, leaf)));
+                        }
+                        tree.fill(leaf, heap, usize::MAX);
+                    }
+                    Next::Take(way, score) => {
+                        tasks[score.number] += 1;
+                        left[score.number] -= 1;
+                        let again = (left[score.number] > 0).then_some(score);
+                        tree.taken(&way, again);
+                        break;
+                    }
+                    Next::Full => return tasks,
+                }
+            }
+        }
+        tasks
+    }
+
+    #[test]
+    fn branches_become_even_whatever_was_there_before() {
+        let zones = leaves(&[&["a"], &["b"], &["c"]]);
+        assert_eq!(place(&zones, &[4, 0, 1], &[9, 9, 9], 7), [4, 4, 4]);
+        assert_eq!(place(&zones, &[0, 0, 0], &[9, 1, 9], 7), [3, 1, 3]);
+        assert_eq!(place(&zones, &[0, 0, 0], &[1, 1, 1], 7), [1, 1, 1]);
+    }
+
+    #[test]
+    fn levels_are_even_one_after_the_other() {
+        let racks = leaves(&[&["a", "1"], &["a", "2"], &["a", "3"], &["b", "1"]]);
+        assert_eq!(place(&racks, &[0; 4], &[9; 4], 6), [1, 1, 1, 3]);
+    }
+
+    proptest! {
+        #[test]
+        fn a_branch_with_room_is_never_two_behind_another(
+            before in prop::collection::vec(0u32..6, 4),
+            room in prop::collection::vec(0u32..8, 4),
+            count in 0u32..30,
+        ) {
+            let zones = leaves(&[&["a"], &["b"], &["c"], &["d"]]);
+            let after = place(&zones, &before, &room, count);
+            let placed: u32 = after.iter().sum::<u32>() - before.iter().sum::<u32>();
+            prop_assert_eq!(placed, count.min(room.iter().sum()));
+            for i in 0..4 {
+                let grown = after[i] - before[i];
+                prop_assert!(grown <= room[i]);
+                for j in 0..4 {
+                    // `j` got a task although `i` had room and fewer tasks.
+                    if after[j] > before[j] && grown < room[i] {
+                        prop_assert!(after[j] <= after[i] + 1, "{:?} {:?}", before, after);
+                    }
+                }
+            }
+        }
+    }
+}

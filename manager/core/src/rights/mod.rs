@@ -1,0 +1,263 @@
+//! Rights of people and scripts: what the role of a context allows, and which objects a deployer may
+//! change.
+//!
+//! The certificate of a context has its name and role; the World has its scope, and whether it is
+//! revoked. A manager with an outdated World therefore never allows more than the certificate's role.
+//!
+//! A deployer's write is judged by its result (`outcome`): every object that it changes has to be in the
+//! scope, and every field of a changed spec has to be allowed by `fields.txt`.
+//!
+//! Invariant: pure. The control service asks these functions about every call, so that all APIs obey
+//! the same rule.
+
+mod deed;
+#[cfg(test)]
+mod grant_tests;
+mod kube;
+mod outcome;
+#[cfg(test)]
+mod property_tests;
+mod reading;
+mod rules;
+mod scope;
+mod table;
+#[cfg(test)]
+mod table_tests;
+#[cfg(test)]
+mod tests;
+mod variables;
+
+use skep_proto::names::{KUBE_OBJECT_LABEL, Words};
+use skep_proto::objects::{Filed, Identified};
+use skep_proto::v1::reach::What;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    Asker, Change, Cluster, ContextRole, Object, Service, Task, WriteRequest, object,
+};
+use skep_proto::{Error, Result};
+
+use kube::KubeObject;
+
+pub use deed::{Deed, way_in};
+pub use reading::Reading;
+
+use crate::state::{Seed, World};
+use crate::verbs;
+
+/// Refuses the changes of a write if the context that asked for it may not make them. The leader calls
+/// it on the very state that the changes apply to.
+pub(crate) fn check_outcome(world: &World, asker: &Asker, changes: &[Change]) -> Result<()> {
+    let Some(cluster) = world.cluster() else {
+        return Ok(());
+    };
+    let holder = Holder {
+        name: &asker.name,
+        role: asker.role(),
+        not_after_ns: asker.not_after_ns,
+    };
+    let rights = Rights::of(cluster, holder)?;
+    if rights.role >= ContextRole::Operator {
+        return Ok(());
+    }
+    outcome::check(&rights, &table::FIELDS, world, changes)
+}
+
+/// Rights of one caller.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rights {
+    role: ContextRole,
+    /// Scope of a deployer: stacks, by their names.
+    stacks: Vec<String>,
+    /// Scope of a deployer: beginnings of objects' names.
+    prefixes: Vec<String>,
+}
+
+/// Identity in the certificate of a context.
+#[derive(Debug, Clone, Copy)]
+pub struct Holder<'a> {
+    /// Name of the context.
+    pub name: &'a str,
+    /// Role in the certificate.
+    pub role: ContextRole,
+    /// Expiry of the certificate, Unix ns.
+    pub not_after_ns: i64,
+}
+
+impl Rights {
+    /// Returns the rights of an administrator.
+    pub fn full() -> Self {
+        Self {
+            role: ContextRole::Administrator,
+            stacks: Vec::new(),
+            prefixes: Vec::new(),
+        }
+    }
+
+    /// Returns the rights of a context, unless it is revoked. Contexts from before roles are not
+    /// recorded and belong to administrators.
+    pub fn of(cluster: &Cluster, holder: Holder<'_>) -> Result<Self> {
+        let name = holder.name;
+        let recorded = cluster
+            .contexts
+            .iter()
+            .find(|grant| grant.name == name && grant.not_after_ns == holder.not_after_ns);
+        if let Some(grant) = recorded.filter(|grant| grant.revoked_at_ns == 0) {
+            return Ok(Self {
+                role: grant.role().min(holder.role),
+                stacks: grant.stacks.clone(),
+                prefixes: grant.prefixes.clone(),
+            });
+        }
+        if recorded.is_some() || cluster.removed_nodes.iter().any(|r| r.node_id == name) {
+            return Err(Error::permission(format!("the context {name} was revoked"))
+                .on(format!("context {name}"))
+                .hint("an administrator of the swarm can create a new one"));
+        }
+        if holder.role == ContextRole::Administrator {
+            return Ok(Self::full());
+        }
+        Err(
+            Error::unavailable(format!("this manager does not know the context {name} yet"))
+                .on(format!("context {name}"))
+                .hint(
+                    "try again in a moment; if the swarm was restored from an older backup, an \
+                     administrator has to create the context again",
+                ),
+        )
+    }
+
+    /// Whether everything is allowed.
+    pub fn is_full(&self) -> bool {
+        self.role == ContextRole::Administrator
+    }
+
+    /// Refuses `action` to roles below `least`.
+    pub fn require(&self, least: ContextRole, action: &str) -> Result<()> {
+        if self.role >= least {
+            return Ok(());
+        }
+        let (own, least) = (self.role.word(), least.word());
+        Err(
+            Error::permission(format!("the role {own} does not allow {action}")).hint(format!(
+                "{action} needs the role {least}: skep context create NAME --role {least}, by an \
+                 administrator on a manager"
+            )),
+        )
+    }
+
+    /// Refuses a write that the role or its scope does not allow.
+    pub fn write(&self, world: &World, verb: &Verb) -> Result<()> {
+        if self.is_full() {
+            return Ok(());
+        }
+        self.role_allows(world, verb)?;
+        if self.role >= ContextRole::Operator {
+            return Ok(());
+        }
+        scope::check_target(self, world, verb)?;
+        // The leader judges the outcome again, unless it runs an older version.
+        let request = WriteRequest {
+            verb: Some(verb.clone()),
+            ..WriteRequest::default()
+        };
+        let now = world.cluster().map_or(0, |c| c.meta().updated_at_ns);
+        match verbs::execute(world, &request, now, Seed(!world.version())) {
+            Ok(execution) => outcome::check(self, &table::FIELDS, world, &execution.changes),
+            // The write itself reports what else is wrong with it.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Refuses a write that the role does not allow, and names the least role that would.
+    pub fn role_allows(&self, world: &World, verb: &Verb) -> Result<()> {
+        let deed = Deed::of(world, verb);
+        if deed.least == ContextRole::Unspecified && !self.is_full() {
+            return Err(Error::permission(
+                "only the managers themselves may say this",
+            ));
+        }
+        let is_short = self.role < deed.least && deed.least == ContextRole::Deployer;
+        if is_short && outcome::needs_operator(world, verb) {
+            return self.require(ContextRole::Operator, deed.action);
+        }
+        self.require(deed.least, deed.action)
+    }
+
+    /// Whether the command lines of a task's processes may be shown. They may contain its secrets.
+    pub fn may_see_arguments(&self, world: &World, task: &Task) -> bool {
+        let Some(service) = world.service(&task.service_id) else {
+            return self.role >= ContextRole::Operator;
+        };
+        let template = service.template(task.template_version);
+        let has_none = template.and_then(|t| t.task.as_ref()).is_some_and(|spec| {
+            let mut containers = spec.containers();
+            containers.all(|container| container.secrets.is_empty())
+        });
+        let mut specs = service.spec.iter().chain(&service.previous_spec);
+        // The sources of an older template's variables are not known.
+        let is_outdated = task.template_version != service.template_version;
+        let has_variables = specs.any(|spec| {
+            spec.labels.contains_key(KUBE_OBJECT_LABEL)
+                && (is_outdated || !variables::referenced_secrets(spec).is_empty())
+        });
+        self.may_read_secrets(service) || (has_none && !has_variables)
+    }
+
+    fn may_read_secrets(&self, service: &Service) -> bool {
+        self.role >= ContextRole::Operator
+            || (self.role == ContextRole::Deployer && self.holds_service(service).is_ok())
+    }
+
+    /// Refuses a connection to a container that the role does not allow.
+    pub fn reach(&self, what: Option<&What>) -> Result<()> {
+        let (least, action, _) = way_in(what);
+        self.require(least, action)
+    }
+
+    /// Refuses to show the content of a Secret of Kubernetes, which is stored as a config. Deployers
+    /// may read those of their scope: their tasks could show them anyway.
+    pub fn read(&self, object: &Object) -> Result<()> {
+        let Some(object::Object::Config(config)) = &object.object else {
+            return Ok(());
+        };
+        let file = config.file();
+        let is_secret = KubeObject::of(&file.labels).is_some_and(KubeObject::is_secret);
+        if !is_secret || self.role >= ContextRole::Operator {
+            return Ok(());
+        }
+        self.require(ContextRole::Deployer, "reading secrets")?;
+        self.holds_config(config)
+    }
+
+    /// Removes what the role may not see: join tokens, who else has a context, the command of
+    /// scheduled backups, and secrets in the variables of services.
+    pub fn hide(&self, object: &mut Object) {
+        match &mut object.object {
+            Some(object::Object::Cluster(cluster)) => self.hide_in_cluster(cluster),
+            Some(object::Object::Service(service)) => self.hide_in_service(service),
+            _ => {}
+        }
+    }
+
+    /// Replaces variables that come from Secrets of Kubernetes, for the roles that may not read these.
+    pub fn hide_in_service(&self, service: &mut Service) {
+        if !self.may_read_secrets(service) {
+            variables::hide(service);
+        }
+    }
+
+    fn hide_in_cluster(&self, cluster: &mut Cluster) {
+        if self.is_full() {
+            return;
+        }
+        cluster.join_tokens = None;
+        cluster.contexts.clear();
+        cluster.labelled_tokens.clear();
+        let spec = cluster.spec.as_mut();
+        let backup = spec.and_then(|spec| spec.backup.as_mut());
+        // Operators send the whole spec back with another setting.
+        if let Some(backup) = backup.filter(|_| self.role < ContextRole::Operator) {
+            backup.command.clear();
+        }
+    }
+}

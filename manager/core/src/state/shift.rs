@@ -1,0 +1,281 @@
+//! Shifts all timestamps of the replicated state by the same amount, to correct a wrong clock.
+//! Decisions depend on differences between timestamps, which stay the same: a delay of five seconds
+//! remains one, even if the clock that it was computed with was an hour ahead.
+//!
+//! Timestamps from elsewhere are not shifted: the expiry of certificates and,
+//! unless they would be in the future, the times that nodes report for their tasks.
+
+use std::sync::Arc;
+
+use skep_proto::v1::{
+    BackupStatus, Cluster, Config, Meta, Network, Node, Secret, Service, SwarmVolume, Task,
+    TaskState, TaskStatus,
+};
+
+use super::apply::Changed;
+use super::backup;
+use super::service::job;
+use super::table::Row;
+use super::{Nanos, World};
+
+/// Shifts one timestamp, unless it is 0, which means none.
+fn moved(at: &mut Nanos, by: Nanos) {
+    if *at != 0 {
+        // Never becomes 0, which would mean that there is no timestamp.
+        *at = at.saturating_add(by).max(1);
+    }
+}
+
+fn meta(meta: &mut Option<Meta>, by: Nanos) {
+    if let Some(meta) = meta {
+        moved(&mut meta.created_at_ns, by);
+        moved(&mut meta.updated_at_ns, by);
+    }
+}
+
+fn cluster(cluster: &mut Cluster, by: Nanos, now: Nanos) {
+    backup::shifted(cluster, by, now);
+    if let Some(watch) = &mut cluster.watch {
+        moved(&mut watch.since_ns, by);
+        moved(&mut watch.at_ns, by);
+    }
+    if let Some(status) = &mut cluster.backup {
+        tried(status, by);
+    }
+}
+
+fn tried(status: &mut BackupStatus, by: Nanos) {
+    moved(&mut status.retry_at_ns, by);
+    for outcome in [&mut status.last, &mut status.failed].into_iter().flatten() {
+        moved(&mut outcome.at_ns, by);
+    }
+}
+
+fn node(node: &mut Node, by: Nanos) {
+    if let Some(status) = &mut node.status {
+        moved(&mut status.since_ns, by);
+    }
+}
+
+fn service(service: &mut Service, by: Nanos, now: Nanos) {
+    moved(&mut service.resumed_at_ns, by);
+    if let Some(sleep) = &mut service.sleep {
+        moved(&mut sleep.at_ns, by);
+    }
+    if let Some(scaled) = &mut service.scaled {
+        moved(&mut scaled.at_ns, by);
+    }
+    for hold in &mut service.holds {
+        moved(&mut hold.since_ns, by);
+        moved(&mut hold.until_ns, by);
+    }
+    if let Some(job) = &mut service.job_status {
+        moved(&mut job.last_execution_at_ns, by);
+    }
+    if let Some(status) = &mut service.update_status {
+        moved(&mut status.started_at_ns, by);
+        moved(&mut status.completed_at_ns, by);
+        moved(&mut status.state_since_ns, by);
+    }
+    if let Some(image) = &mut service.followed_image {
+        moved(&mut image.at_ns, by);
+        moved(&mut image.error_at_ns, by);
+    }
+    for of in &mut service.volume_backups {
+        let settings = of.settings.clone().unwrap_or_default();
+        let next = |after| backup::next_due(&settings.cron, &settings.timezone, after);
+        for status in of.slots.iter_mut().filter_map(|slot| slot.status.as_mut()) {
+            backup::shift_due(status, by, now, next);
+            tried(status, by);
+        }
+    }
+    let Some(status) = &mut service.schedule_status else {
+        return;
+    };
+    for run in &mut status.runs {
+        moved(&mut run.planned_at_ns, by);
+        moved(&mut run.started_at_ns, by);
+        moved(&mut run.ended_at_ns, by);
+    }
+    // Schedules name times of day, so the next run is recomputed by the corrected clock.
+    if status.next_at_ns != 0 {
+        job::plan(service, now);
+    }
+}
+
+fn volume(volume: &mut SwarmVolume, by: Nanos) {
+    moved(&mut volume.emptied_at_ns, by);
+    if let Some(backup) = &mut volume.backup {
+        moved(&mut backup.at_ns, by);
+    }
+    if let Some(moving) = &mut volume.r#move {
+        moved(&mut moving.stage_at_ns, by);
+        moved(&mut moving.stopped_at_ns, by);
+        moved(&mut moving.retry_at_ns, by);
+    }
+}
+
+fn task(task: &mut Task, by: Nanos, now: Nanos) {
+    moved(&mut task.start_at_ns, by);
+    for at in task.restarts.iter_mut().flat_map(|r| &mut r.at_ns) {
+        moved(at, by);
+    }
+    if let Some(verdict) = &mut task.verdict {
+        moved(&mut verdict.at_ns, by);
+    }
+    if let Some(status) = &mut task.status {
+        said(status, by, now);
+    }
+}
+
+fn said(status: &mut TaskStatus, by: Nanos, now: Nanos) {
+    moved(&mut status.applied_at_ns, by);
+    // States after `Assigned` have a time by the node's own clock.
+    if status.state() <= TaskState::Assigned || status.at_ns > now {
+        moved(&mut status.at_ns, by);
+    }
+}
+
+impl World {
+    /// Shifts all timestamps by `by`; `now` is the corrected time.
+    pub(super) fn shift(&mut self, by: Nanos, now: Nanos) -> Vec<Changed> {
+        let mut changed = Vec::new();
+        let clusters: Vec<Arc<Cluster>> = self.cluster().cloned().into_iter().collect();
+        let nodes: Vec<Arc<Node>> = self.nodes().cloned().collect();
+        let services: Vec<Arc<Service>> = self.services().cloned().collect();
+        let tasks: Vec<Arc<Task>> = self.tasks().cloned().collect();
+        let secrets: Vec<Arc<Secret>> = self.secrets().cloned().collect();
+        let configs: Vec<Arc<Config>> = self.configs().cloned().collect();
+        let networks: Vec<Arc<Network>> = self.networks().cloned().collect();
+        let volumes: Vec<Arc<SwarmVolume>> = self.volumes().cloned().collect();
+        self.shift_all(clusters, by, |c| cluster(c, by, now), &mut changed);
+        self.shift_all(nodes, by, |n| node(n, by), &mut changed);
+        self.shift_all(services, by, |s| service(s, by, now), &mut changed);
+        self.shift_all(tasks, by, |t| task(t, by, now), &mut changed);
+        self.shift_all(secrets, by, |_| {}, &mut changed);
+        self.shift_all(configs, by, |_| {}, &mut changed);
+        self.shift_all(networks, by, |_| {}, &mut changed);
+        self.shift_all(volumes, by, |v| volume(v, by), &mut changed);
+        changed
+    }
+
+    fn shift_all<T: Row>(
+        &mut self,
+        all: Vec<Arc<T>>,
+        by: Nanos,
+        rest: impl Fn(&mut T),
+        changed: &mut Vec<Changed>,
+    ) {
+        for old in all {
+            let mut new = Arc::unwrap_or_clone(old);
+            meta(new.meta_mut(), by);
+            rest(&mut new);
+            changed.push(self.replace(new));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::objects::Identified;
+    use skep_proto::v1::{
+        Change, Object, RestartHistory, Schedule, ScheduleStatus, ServiceSpec, TimeShift,
+        Transaction, Verdict, change, service_spec::Mode,
+    };
+
+    use super::*;
+
+    const HOUR: Nanos = 3_600_000_000_000;
+
+    fn apply(world: &mut World, at_ns: Nanos, change: change::Change) {
+        world.apply(&Transaction {
+            at_ns,
+            changes: vec![Change {
+                change: Some(change),
+            }],
+            ..Transaction::default()
+        });
+    }
+
+    fn put(world: &mut World, at_ns: Nanos, object: impl Into<Object>) {
+        apply(world, at_ns, change::Change::Put(Box::new(object.into())));
+    }
+
+    fn named(id: &str) -> Option<Meta> {
+        Some(Meta {
+            id: id.to_owned(),
+            ..Meta::default()
+        })
+    }
+
+    #[test]
+    fn times_move_together_and_what_others_set_does_not() {
+        // 1970-01-11 00:30, by a clock that is three hours ahead.
+        let (ahead, now) = (240 * HOUR + HOUR / 2, 237 * HOUR + HOUR / 2);
+        let mut world = World::default();
+        let status = |state: TaskState, at_ns| {
+            Some(TaskStatus {
+                state: state.into(),
+                at_ns,
+                applied_at_ns: ahead - 2,
+                ..TaskStatus::default()
+            })
+        };
+        let waits = Task {
+            meta: named("waits"),
+            start_at_ns: ahead + 5,
+            status: status(TaskState::Pending, ahead - 3),
+            restarts: Some(RestartHistory {
+                at_ns: vec![ahead - 9],
+                ..RestartHistory::default()
+            }),
+            verdict: Some(Verdict {
+                at_ns: ahead - 4,
+                ..Verdict::default()
+            }),
+            ..Task::default()
+        };
+        let runs = Task {
+            meta: named("runs"),
+            status: status(TaskState::Running, now - 7),
+            ..Task::default()
+        };
+        let mut spec = ServiceSpec {
+            schedule: Some(Schedule {
+                cron: "0 * * * *".to_owned(),
+                ..Schedule::default()
+            }),
+            ..ServiceSpec::default()
+        };
+        spec.mode = Some(Mode::ReplicatedJob(Default::default()));
+        let job = Service {
+            meta: named("job"),
+            spec: Some(spec),
+            schedule_status: Some(ScheduleStatus {
+                next_at_ns: 241 * HOUR,
+                ..ScheduleStatus::default()
+            }),
+            ..Service::default()
+        };
+        put(&mut world, ahead, waits);
+        put(&mut world, ahead, runs);
+        put(&mut world, ahead, job);
+        let shift = TimeShift { by_ns: now - ahead };
+        let version = world.version();
+        apply(&mut world, now, change::Change::Shift(shift));
+
+        assert_eq!(world.version(), version + 1);
+        let waits = world.task("waits").unwrap();
+        let (status, meta) = (waits.status.clone().unwrap(), waits.meta());
+        assert_eq!((meta.created_at_ns, waits.start_at_ns), (now, now + 5));
+        assert_eq!((status.at_ns, status.applied_at_ns), (now - 3, now - 2));
+        assert_eq!(waits.restarts.clone().unwrap().at_ns, [now - 9]);
+        assert_eq!(waits.verdict.clone().unwrap().at_ns, now - 4);
+        let status = world.task("runs").unwrap().status.clone().unwrap();
+        assert_eq!((status.at_ns, status.applied_at_ns), (now - 7, now - 2));
+        let job = world.service("job").unwrap();
+        let next = job.schedule_status.clone().unwrap().next_at_ns;
+        assert_eq!(next, 238 * HOUR, "on the hour still");
+        assert_eq!(job.resumed_at_ns, 0, "what never was stays so");
+    }
+}

@@ -1,0 +1,283 @@
+//! Write operations for what workers' sessions report: nodes connected or lost, and task statuses.
+
+use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{
+    CompanionStatus, HostUse, Node, NodeLost, NodePatch, NodeSeen, NodeState, NodeStatus,
+    PortProtocol, ReportStatuses, TaskPatch, TaskReport, TaskState, TaskStatus,
+};
+use skep_proto::{Error, Result};
+
+use super::{Change, Context, Execution, newer, node, patch_node, patch_task};
+use crate::state::{Nanos, World, description};
+
+/// Maximum length of the message and the error in a task's status, in bytes. Limited because the
+/// task history is in memory.
+const STATUS_TEXT_BYTES_MAX: usize = 1024;
+/// Maximum size of a task's status, in bytes; enough for thousands of ports.
+const STATUS_BYTES_MAX: usize = 64 << 10;
+
+/// Marks a node READY, because its session began or it sent a new description.
+pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execution> {
+    let id = &verb.node_id;
+    let Some(found) = context.world.node(id) else {
+        return Err(if context.world.is_removed(id) {
+            node::removed(id)
+        } else {
+            Error::not_found("node", id)
+        });
+    };
+    let stored = found.status.clone().unwrap_or_default();
+    let addr = if verb.addr.is_empty() {
+        stored.addr.clone()
+    } else {
+        verb.addr.clone()
+    };
+    let is_ready = stored.state() == NodeState::Ready && found.status.is_some();
+    let status = NodeStatus {
+        state: NodeState::Ready.into(),
+        message: cut(&verb.message),
+        since_ns: if is_ready {
+            stored.since_ns
+        } else {
+            context.now
+        },
+        addr,
+        awaited: false,
+    };
+    let replaced = former_nodes(context, found, &status.addr);
+    let number = match found.number {
+        0 => context.world.attached().free_number(),
+        number => number,
+    };
+    let accepted = |said| description::accepted(context.world, number, said);
+    let description = verb.description.as_ref().map(accepted).transpose();
+    let mut description = description.map_err(|e| e.on(format!("node {id}")))?;
+    if let Some(used) = description.as_mut().and_then(|d| d.host_use.as_mut()) {
+        without_ports_of_tasks(context.world, id, used);
+    }
+    let patch = NodePatch {
+        id: id.clone(),
+        status: (found.status.as_ref() != Some(&status)).then_some(status),
+        description: description.filter(|d| found.description.as_ref() != Some(d)),
+        number: (found.number != number).then_some(number),
+        ..NodePatch::default()
+    };
+    let mut changes = Vec::new();
+    if patch.status.is_some() || patch.description.is_some() || patch.number.is_some() {
+        changes.push(patch_node(patch));
+    }
+    changes.extend(replaced);
+    let mut warnings = Vec::new();
+    changes.extend(statuses(context, id, &verb.running, &mut warnings));
+    if stored.awaited {
+        changes.extend(newer::adopted(context, id, &verb.running));
+    }
+    Ok(context.acknowledge(id, changes, warnings))
+}
+
+/// Removes the ports on which the engine listens for the node's tasks: they are free again with these.
+fn without_ports_of_tasks(world: &World, node_id: &str, used: &mut HostUse) {
+    let tasks = world
+        .tasks_on_node(node_id)
+        .filter(|task| !task.is_terminal());
+    let held = tasks.flat_map(|task| {
+        let bound = task.status.iter().flat_map(|status| &status.ports);
+        task.host_ports.iter().chain(bound)
+    });
+    let held: BTreeSet<_> = held.map(|p| (p.protocol(), p.published_port)).collect();
+    used.tcp_ports
+        .retain(|port| !held.contains(&(PortProtocol::Tcp, *port)));
+    used.udp_ports
+        .retain(|port| !held.contains(&(PortProtocol::Udp, *port)));
+}
+
+/// Marks as down the nodes that a restored swarm awaits in vain, because their host has since joined
+/// as `node`, with the same hostname and from the same address.
+fn former_nodes(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
+    let restored_at_ns = context.world.cluster().map_or(0, |c| c.restored_at_ns);
+    if node.meta().created_at_ns < restored_at_ns || node.is_awaited() || addr.is_empty() {
+        return Vec::new();
+    }
+    let namesakes = context.world.nodes_named(node.hostname());
+    namesakes
+        .filter(|old| old.is_awaited() && old.status.as_ref().is_some_and(|s| s.addr == addr))
+        .map(|old| {
+            patch_node(NodePatch {
+                id: old.id().to_owned(),
+                status: Some(NodeStatus {
+                    state: NodeState::Down.into(),
+                    message: format!("its host joined again as node {}", node.id()),
+                    addr: addr.to_owned(),
+                    since_ns: context.now,
+                    awaited: false,
+                }),
+                ..NodePatch::default()
+            })
+        })
+        .collect()
+}
+
+/// Marks nodes as lost, because their sessions broke or fell silent, or because a new leader has
+/// yet to hear from them.
+pub(super) fn node_lost(context: &Context<'_>, verb: &NodeLost) -> Result<Execution> {
+    let state = NodeState::try_from(verb.state)
+        .ok()
+        .filter(|s| *s != NodeState::Ready)
+        .ok_or_else(|| Error::invalid("state", "a lost node is down, suspect or unknown"))?;
+    let mut changes = Vec::new();
+    for id in &verb.node_ids {
+        let Some(found) = context.world.node(id) else {
+            continue;
+        };
+        let stored = found.status.clone().unwrap_or_default();
+        let (is_same, message) = (found.state() == state, cut(&verb.message));
+        let is_news = match found.state() {
+            _ if verb.awaited => !stored.awaited || stored.message != message,
+            // A node that is down stays down until it opens a new session.
+            NodeState::Down => false,
+            NodeState::Suspect => !is_same || stored.message != message,
+            NodeState::Ready | NodeState::Unknown => !is_same,
+        };
+        if !is_news {
+            continue;
+        }
+        changes.push(patch_node(NodePatch {
+            id: id.clone(),
+            status: Some(NodeStatus {
+                state: state.into(),
+                message,
+                addr: stored.addr,
+                since_ns: if is_same {
+                    stored.since_ns
+                } else {
+                    context.now
+                },
+                awaited: verb.awaited,
+            }),
+            ..NodePatch::default()
+        }));
+    }
+    Ok(context.acknowledge("", changes, Vec::new()))
+}
+
+/// Applies a batch of task statuses from one node.
+pub(super) fn report_statuses(context: &Context<'_>, verb: &ReportStatuses) -> Result<Execution> {
+    let mut warnings = Vec::new();
+    let changes = statuses(context, &verb.node_id, &verb.reports, &mut warnings);
+    Ok(context.acknowledge(&verb.node_id, changes, warnings))
+}
+
+/// Returns one patch per task whose status changes. Ignores reports about unknown tasks
+/// (their records were removed) and about other nodes' tasks.
+fn statuses(
+    context: &Context<'_>,
+    node_id: &str,
+    reports: &[TaskReport],
+    warnings: &mut Vec<String>,
+) -> Vec<Change> {
+    let mut moved: BTreeMap<&str, TaskStatus> = BTreeMap::new();
+    let (mut foreign, mut large) = (0, 0);
+    for report in reports {
+        let (Some(task), Some(status)) = (context.world.task(&report.task_id), &report.status)
+        else {
+            continue;
+        };
+        if task.node_id != node_id {
+            foreign += 1;
+            continue;
+        }
+        let stored = task.status.as_ref();
+        let newest = moved.get(report.task_id.as_str()).or(stored);
+        let status = cleaned(status);
+        if prost::Message::encoded_len(&status) > STATUS_BYTES_MAX {
+            large += 1;
+            continue;
+        }
+        if moves(newest, &status) {
+            moved.insert(&report.task_id, status);
+        }
+    }
+    if foreign > 0 {
+        warnings.push(format!(
+            "{foreign} reports about tasks that are not assigned to node {node_id} were left aside"
+        ));
+    }
+    if large > 0 {
+        warnings.push(format!(
+            "{large} statuses from node {node_id} were left aside: one has at most \
+             {STATUS_BYTES_MAX} bytes"
+        ));
+    }
+    let patch = |(id, status): (&str, TaskStatus)| {
+        patch_task(TaskPatch {
+            id: id.to_owned(),
+            status: Some(TaskStatus {
+                applied_at_ns: since(context, id, status.state()),
+                ..status
+            }),
+            ..TaskPatch::default()
+        })
+    };
+    moved.into_iter().map(patch).collect()
+}
+
+/// Returns when a task entered this state; further details of the same state do not reset it.
+fn since(context: &Context<'_>, id: &str, state: TaskState) -> Nanos {
+    let task = context.world.task(id);
+    task.and_then(|t| t.status.as_ref())
+        .filter(|stored| stored.state() == state && stored.applied_at_ns != 0)
+        .map_or(context.now, |stored| stored.applied_at_ns)
+}
+
+/// Whether a reported status may replace the stored one: observed states only move forward
+/// and a terminal state is final, but details of the same state may change.
+fn moves(stored: Option<&TaskStatus>, new: &TaskStatus) -> bool {
+    let reportable = TaskState::try_from(new.state)
+        .is_ok_and(|state| (TaskState::Accepted..=TaskState::Rejected).contains(&state));
+    let Some(stored) = stored else {
+        return reportable;
+    };
+    let (old, state) = (stored.state(), new.state());
+    let forward = state > old && old <= TaskState::Running;
+    let same = state == old && {
+        let mut stored = stored.clone();
+        stored.applied_at_ns = 0;
+        stored.at_ns = new.at_ns;
+        stored != *new
+    };
+    reportable && (forward || same)
+}
+
+/// Returns the status to store: texts truncated, and without a timestamp, which only the
+/// leader sets.
+pub(super) fn cleaned(status: &TaskStatus) -> TaskStatus {
+    TaskStatus {
+        message: cut(&status.message),
+        error: cut(&status.error),
+        applied_at_ns: 0,
+        companions: status.companions.iter().map(cleaned_companion).collect(),
+        ..status.clone()
+    }
+}
+
+fn cleaned_companion(status: &CompanionStatus) -> CompanionStatus {
+    CompanionStatus {
+        message: cut(&status.message),
+        error: cut(&status.error),
+        ..status.clone()
+    }
+}
+
+fn cut(text: &str) -> String {
+    if text.len() <= STATUS_TEXT_BYTES_MAX {
+        return text.to_owned();
+    }
+    let mut end = STATUS_TEXT_BYTES_MAX;
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    format!("{}…", text.get(..end).unwrap_or_default())
+}

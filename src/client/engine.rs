@@ -1,0 +1,212 @@
+//! Client of this host's Docker Engine, for the few requests that Skep sends itself.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::{Bytes, Incoming};
+use hyper::{Method, Request, Response};
+use hyper_util::rt::TokioIo;
+use skep_proto::{Error, Result};
+use tokio::net::UnixStream;
+use skep_proto::engine_socket::direct_path;
+
+/// Timeout for a request of Skep's own.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a request that creates or changes something; long, because the engine may be busy.
+const ACT_TIMEOUT: Duration = Duration::from_mins(2);
+/// Maximum size of a response to Skep's own requests, bytes.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// The engine, addressed by its Unix socket.
+#[derive(Debug, Clone)]
+pub struct Engine {
+    socket: PathBuf,
+    /// Only requests that read what everybody may know are sent.
+    is_guarded: bool,
+}
+
+impl Engine {
+    pub fn at(socket: &Path) -> Self {
+        Self {
+            socket: socket.to_owned(),
+            is_guarded: false,
+        }
+    }
+
+    /// Returns the engine for a client that may not control this host.
+    pub fn guarded(mut self) -> Self {
+        self.is_guarded = true;
+        self
+    }
+
+    /// Opens a new connection, for one request of a client that may control this host.
+    pub async fn connect(&self) -> Result<UnixStream> {
+        match self.is_guarded {
+            true => Err(guarded()),
+            false => self.open_connection().await,
+        }
+    }
+
+    async fn open_connection(&self) -> Result<UnixStream> {
+        UnixStream::connect(direct_path(&self.socket))
+            .await
+            .map_err(|error| {
+                Error::unavailable(format!(
+                    "this host's Docker Engine cannot be reached at unix://{}: {error}",
+                    self.socket.display()
+                ))
+                .hint(
+                    "is it running? systemctl start docker; skep daemon --engine says where it is",
+                )
+            })
+    }
+
+    /// Sends a request without a body.
+    pub async fn ask(&self, method: Method, target: &str) -> Result<Response<Bytes>> {
+        self.send(method, target, Bytes::new()).await
+    }
+
+    /// Sends a request with a JSON body.
+    pub async fn send(&self, method: Method, target: &str, body: Bytes) -> Result<Response<Bytes>> {
+        in_time(ANSWER_TIMEOUT, self.whole(method, target, body)).await
+    }
+
+    /// Sends a request that may take long, such as creating a container.
+    pub async fn act(&self, method: Method, target: &str, body: Bytes) -> Result<Response<Bytes>> {
+        in_time(ACT_TIMEOUT, self.whole(method, target, body)).await
+    }
+
+    async fn whole(&self, method: Method, target: &str, body: Bytes) -> Result<Response<Bytes>> {
+        let (parts, response) = self.begin(method, target, body).await?.into_parts();
+        let response = Limited::new(response, ANSWER_BYTES_MAX).collect().await;
+        let response = response.map_err(|e| broke(&e))?.to_bytes();
+        Ok(Response::from_parts(parts, response))
+    }
+
+    /// Sends a GET whose response may be endless.
+    pub async fn open(&self, target: &str) -> Result<Response<Incoming>> {
+        in_time(
+            ANSWER_TIMEOUT,
+            self.begin(Method::GET, target, Bytes::new()),
+        )
+        .await
+    }
+
+    async fn begin(&self, method: Method, target: &str, body: Bytes) -> Result<Response<Incoming>> {
+        if self.is_guarded && !is_harmless(&method, target) {
+            return Err(guarded());
+        }
+        let io = TokioIo::new(self.open_connection().await?);
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(io)
+            .await
+            .map_err(|e| broke(&e))?;
+        let request = Request::builder()
+            .method(method)
+            .uri(target)
+            .header(hyper::header::HOST, "docker")
+            .header(hyper::header::CONTENT_TYPE, "application/json")
+            .body(Full::new(body))
+            .map_err(|e| Error::internal(format!("{target} is no target: {e}")))?;
+        // The Tokio task ends with the response, or when the response is dropped.
+        tokio::spawn(connection);
+        sender.send_request(request).await.map_err(|e| broke(&e))
+    }
+}
+
+fn guarded() -> Error {
+    Error::permission(
+        "this host's own containers, images, volumes and networks are for administrators: whoever \
+         uses the engine controls the host",
+    )
+    .hint("docker service, node, stack, secret and config commands are about the swarm")
+}
+
+/// Whether the request only reads the engine's version, settings, events or networks.
+fn is_harmless(method: &Method, target: &str) -> bool {
+    let path = target.split('?').next().unwrap_or(target);
+    let (_, path) = split_version(path);
+    let first = path.split('/').next().unwrap_or(path);
+    [Method::GET, Method::HEAD].contains(method)
+        && !path.contains("..")
+        && ["_ping", "version", "info", "events", "networks"].contains(&first)
+}
+
+async fn in_time<T>(limit: Duration, answer: impl Future<Output = Result<T>>) -> Result<T> {
+    match tokio::time::timeout(limit, answer).await {
+        Ok(answer) => answer,
+        Err(_) => Err(Error::unavailable(format!(
+            "this host's Docker Engine has not answered for {limit:?}"
+        ))),
+    }
+}
+
+fn broke(error: &dyn std::fmt::Display) -> Error {
+    Error::unavailable(format!(
+        "the connection to this host's Docker Engine broke: {error}"
+    ))
+}
+
+/// Splits the API version off a path; the rest has no leading slash.
+pub fn split_version(path: &str) -> (Option<&str>, &str) {
+    let path = path.strip_prefix('/').unwrap_or(path);
+    let (first, rest) = path.split_once('/').unwrap_or((path, ""));
+    match first.strip_prefix('v') {
+        Some(version)
+            if !version.is_empty() && version.chars().all(|c| c.is_ascii_digit() || c == '.') =>
+        {
+            (Some(version), rest)
+        }
+        _ => (None, path),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::Code;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_guarded_engine_only_reads_what_everybody_may_know() {
+        let engine = Engine::at(Path::new("/nowhere.sock")).guarded();
+        let code = async |method: Method, target: &str| {
+            engine.ask(method, target).await.unwrap_err().code()
+        };
+        for target in ["/_ping", "/v1.44/info?x=1", "/networks/host", "/events"] {
+            assert_eq!(
+                code(Method::GET, target).await,
+                Code::Unavailable,
+                "{target}"
+            );
+            assert_eq!(
+                code(Method::POST, target).await,
+                Code::Permission,
+                "{target}"
+            );
+        }
+        for target in [
+            "/containers/json",
+            "/v1.44/images/x/json",
+            "/volumes",
+            "/info/../x",
+        ] {
+            assert_eq!(
+                code(Method::GET, target).await,
+                Code::Permission,
+                "{target}"
+            );
+        }
+        assert_eq!(engine.connect().await.unwrap_err().code(), Code::Permission);
+    }
+
+    #[tokio::test]
+    async fn an_engine_that_is_not_there_is_said() {
+        let engine = Engine::at(Path::new("/nonexistent/docker.sock"));
+        let error = engine.ask(Method::GET, "/version").await.unwrap_err();
+        assert!(
+            error.message.contains("/nonexistent/docker.sock"),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,486 @@
+//! Client of the managers' gRPC control service and of this host's daemon: finds a manager,
+//! enforces a deadline per call, and retries where that is safe.
+//!
+//! Invariant: prints nothing and knows no command, because Docker's API uses it too.
+
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod audit;
+mod backup;
+pub mod body;
+mod check;
+mod config;
+mod copies;
+mod current;
+mod demotion;
+mod endpoint;
+pub mod engine;
+mod follow;
+mod foreign;
+mod hold;
+mod lists;
+mod load;
+mod reach;
+mod rights;
+pub mod stall;
+pub mod terms;
+mod transport;
+mod volumes;
+
+use std::future::Future;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use skep_proto::access::ANSWER_BYTES_MAX;
+use skep_proto::transport::{Behalf, Credentials};
+use skep_proto::v1::control_client::ControlClient;
+use skep_proto::v1::images_client::ImagesClient;
+use skep_proto::v1::local_client::LocalClient;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    Cluster, Event, ExplainRequest, Explanation, FilterTerm, GetRequest, InfoRequest, InfoResponse,
+    IssueOperatorRequest, Kind, LogsRequest, LogsResponse, MarkRequest, Network, Node, Object,
+    PlanRequest, PlanResponse, Service, StateMark, Task, UnlockKeyRequest, WatchRequest,
+    WriteRequest, WriteResponse, object,
+};
+use skep_proto::{Code, Error, Result};
+use tonic::service::Routes;
+use tonic::{Response, Status, Streaming};
+
+pub use config::{
+    Bundle, Contexts, DEFAULT_CONTEXT, parse as parse_bundle, write_private, write_secret,
+};
+pub use current::{Current, current};
+use endpoint::Endpoint;
+pub use endpoint::{DEFAULT_SOCKET, Target};
+pub use follow::{Changes, Follower, Part, Scope, Tasks, managers};
+pub use hold::{Care, Holds, Measures};
+pub use reach::{ContainerMessage, ContainerStream, Listener, Speaker};
+pub use transport::Transport;
+pub use volumes::Inventory;
+pub use volumes::{HeldVolume, Volumes, split as split_volume};
+
+/// Initial retry delay; doubles with each attempt.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(400);
+
+/// Returns the name of the service that was written; empty if it was another object.
+pub fn service_name_in(response: &WriteResponse) -> &str {
+    match response.object.as_ref().and_then(|o| o.object.as_ref()) {
+        Some(object::Object::Service(service)) => service.name(),
+        _ => "",
+    }
+}
+
+/// A connection to the swarm, or to this host's daemon.
+#[derive(Debug)]
+pub struct Client {
+    endpoints: Vec<Endpoint>,
+    current: AtomicUsize,
+    timeout: Duration,
+    credentials: Option<Credentials>,
+}
+
+impl Client {
+    /// Connects to the first server that answers. `timeout` is the deadline of each call.
+    pub async fn connect(target: &Target, timeout: Duration) -> Result<Self> {
+        let credentials = target.credentials()?;
+        let endpoints = target.endpoints(credentials.as_ref());
+        let started = Instant::now();
+        let mut reason = Error::unavailable("there is no manager to connect to")
+            .hint("a context needs at least one manager's address");
+        for (index, endpoint) in endpoints.iter().enumerate() {
+            let left = timeout.saturating_sub(started.elapsed());
+            match tokio::time::timeout(left, endpoint.probe()).await {
+                Ok(Ok(())) => {
+                    return Ok(Self {
+                        endpoints,
+                        current: AtomicUsize::new(index),
+                        timeout,
+                        credentials,
+                    });
+                }
+                Ok(Err(error)) => reason = error,
+                Err(_) => {
+                    reason = Error::unavailable(format!("{endpoint} does not answer"));
+                }
+            }
+        }
+        Err(reason)
+    }
+
+    /// Creates a client of the daemon in this process, from the gRPC services on its socket.
+    pub fn inside(daemon: Routes, timeout: Duration) -> Self {
+        Self::inside_for(None, daemon, timeout)
+    }
+
+    /// Creates such a client for a caller that the daemon has authenticated, with that one's rights.
+    pub fn inside_for(behalf: Option<Behalf>, daemon: Routes, timeout: Duration) -> Self {
+        Self {
+            endpoints: vec![Endpoint::Inside(transport::inside(daemon, behalf))],
+            current: AtomicUsize::new(0),
+            timeout,
+            credentials: None,
+        }
+    }
+
+    /// Names the interface that the user works with, for the audit log.
+    #[must_use]
+    pub fn through(mut self, via: &'static str) -> Self {
+        self.endpoints.iter_mut().for_each(|to| to.through(via));
+        self
+    }
+
+    /// Returns the deadline of each call.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// Whether this client talks to this host's daemon rather than to a remote manager.
+    pub fn is_local(&self) -> bool {
+        self.endpoint().is_some_and(Endpoint::is_local)
+    }
+
+    /// Returns operator credentials for direct connections to all managers: the context's, or new
+    /// ones from this host's manager, valid for `valid_for`.
+    pub async fn credentials(&self, name: &str, valid_for: Duration) -> Result<Credentials> {
+        if let Some(credentials) = &self.credentials {
+            return Ok(credentials.clone());
+        }
+        let mut request = tonic::Request::new(IssueOperatorRequest {
+            name: name.to_owned(),
+            valid_for_ns: i64::try_from(valid_for.as_nanos()).unwrap_or(i64::MAX),
+            ..IssueOperatorRequest::default()
+        });
+        request.set_timeout(self.timeout);
+        let mut local = self.local("an operator's certificate")?;
+        let issued = local.issue_operator(request).await?.into_inner();
+        Credentials::from_pem(&issued.cert_pem, &issued.key_pem, &issued.root_pem)
+            .map_err(|e| Error::internal(format!("the certificate cannot be used: {e}")))
+    }
+
+    fn endpoint(&self) -> Option<&Endpoint> {
+        let index = self.current.load(Ordering::Relaxed);
+        self.endpoints.get(index % self.endpoints.len().max(1))
+    }
+
+    fn transport(&self) -> Result<Transport> {
+        self.endpoint()
+            .map(Endpoint::transport)
+            .ok_or_else(|| Error::unavailable("there is no manager to connect to"))
+    }
+
+    /// Returns the gRPC client of the control service, for calls without a method here.
+    pub fn control(&self) -> Result<ControlClient<Transport>> {
+        Ok(ControlClient::new(self.transport()?).max_decoding_message_size(ANSWER_BYTES_MAX))
+    }
+
+    /// Returns the gRPC client of the manager's images service.
+    pub fn images(&self) -> Result<ImagesClient<Transport>> {
+        Ok(ImagesClient::new(self.transport()?).max_decoding_message_size(ANSWER_BYTES_MAX))
+    }
+
+    /// Returns the gRPC client of this host's daemon; refuses remote connections, naming `what`.
+    pub fn local(&self, what: &str) -> Result<LocalClient<Transport>> {
+        if !self.is_local() {
+            return Err(Error::precondition(format!(
+                "{what} concerns one host, and is asked of its own daemon"
+            ))
+            .hint("run it on that host, without --host and --context"));
+        }
+        Ok(LocalClient::new(self.transport()?))
+    }
+
+    /// Retries an idempotent call with exponential backoff until the deadline, while the swarm has
+    /// no leader or the connection is broken. Each attempt goes to the next manager, if there are
+    /// several.
+    async fn persist<T, F, C>(&self, call: C) -> Result<T>
+    where
+        C: Fn(ControlClient<Transport>, Duration) -> F,
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let deadline = Instant::now() + self.timeout;
+        let mut delay = RETRY_DELAY_MIN;
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let attempt = call(self.control()?, left);
+            let error = match tokio::time::timeout(left, attempt).await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Err(status)) => Error::from(status),
+                Err(_) => return Err(self.too_late()),
+            };
+            if !error.is_retryable() {
+                return Err(error);
+            }
+            // Jitter, so that many clients do not retry at the same time.
+            let pause = delay.mul_f64(rand::random::<f64>().mul_add(0.5, 0.75));
+            if deadline.saturating_duration_since(Instant::now()) <= pause {
+                return Err(error.hint_or("the swarm may be without a quorum: skep info"));
+            }
+            self.current.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep(pause).await;
+            delay = (delay * 2).min(RETRY_DELAY_MAX);
+        }
+    }
+
+    fn too_late(&self) -> Error {
+        Error::new(
+            Code::Timeout,
+            format!("no answer within {:?}", self.timeout),
+        )
+        .hint("the request may have taken effect; --timeout sets a longer limit")
+    }
+
+    /// Applies one write to the swarm, exactly once even if it is retried.
+    pub async fn write(&self, verb: Verb) -> Result<WriteResponse> {
+        self.send(verb, false).await
+    }
+
+    /// Applies one write, and gives the updated object a new version even if nothing in it changes.
+    pub async fn renew(&self, verb: Verb) -> Result<WriteResponse> {
+        self.send(verb, true).await
+    }
+
+    async fn send(&self, verb: Verb, renew: bool) -> Result<WriteResponse> {
+        let request = WriteRequest {
+            request_id: request_id(),
+            renew,
+            verb: Some(verb),
+            ..WriteRequest::default()
+        };
+        self.persist(|mut control, left| {
+            let mut request = tonic::Request::new(request.clone());
+            request.set_timeout(left);
+            async move { control.write(request).await }
+        })
+        .await
+    }
+
+    /// Returns an object by id, name or unique prefix.
+    pub async fn get(&self, kind: Kind, reference: &str) -> Result<Object> {
+        self.get_at(kind, reference, 0).await
+    }
+
+    /// Returns an object in order to update it from `version`: if the manager has that version, it
+    /// skips the quorum check, because an update from an outdated version is refused anyway.
+    async fn get_at(&self, kind: Kind, reference: &str, version: u64) -> Result<Object> {
+        let get = GetRequest {
+            kind: kind.into(),
+            reference: reference.to_owned(),
+            version,
+        };
+        self.persist(|mut control, left| {
+            let mut request = tonic::Request::new(get.clone());
+            request.set_timeout(left);
+            async move { control.get(request).await }
+        })
+        .await
+    }
+
+    /// Returns a marker that changes whenever the swarm's state does.
+    pub async fn mark(&self) -> Result<StateMark> {
+        self.persist(|mut control, left| {
+            let mut request = tonic::Request::new(MarkRequest {});
+            request.set_timeout(left);
+            async move { control.mark(request).await }
+        })
+        .await
+    }
+
+    /// Explains why a service's tasks are, or are not, where they should be.
+    pub async fn explain(&self, reference: &str) -> Result<Explanation> {
+        let explain = ExplainRequest {
+            reference: reference.to_owned(),
+        };
+        self.persist(|mut control, left| {
+            let mut request = tonic::Request::new(explain.clone());
+            request.set_timeout(left);
+            async move { control.explain(request).await }
+        })
+        .await
+    }
+
+    /// Returns the effects of a write without applying it (dry run).
+    pub async fn plan(&self, verb: Verb) -> Result<PlanResponse> {
+        let plan = PlanRequest {
+            write: Some(WriteRequest {
+                request_id: request_id(),
+                verb: Some(verb),
+                ..WriteRequest::default()
+            }),
+        };
+        self.persist(|mut control, left| {
+            let mut request = tonic::Request::new(plan.clone());
+            request.set_timeout(left);
+            async move { control.plan(request).await }
+        })
+        .await
+    }
+
+    /// Streams events from now on, until the connection ends.
+    pub async fn watch(&self, watch: WatchRequest) -> Result<Streaming<Event>> {
+        self.persist(|mut control, _| {
+            let watch = watch.clone();
+            async move { control.watch(watch).await }
+        })
+        .await
+    }
+
+    /// Streams the logs of a service's or a task's containers.
+    pub async fn logs(&self, logs: LogsRequest) -> Result<Streaming<LogsResponse>> {
+        self.persist(|mut control, _| {
+            let logs = logs.clone();
+            async move { control.logs(logs).await }
+        })
+        .await
+    }
+
+    /// Returns the key that unlocks managers; empty if autolock is off.
+    pub async fn unlock_key(&self) -> Result<String> {
+        let response = self
+            .persist(|mut control, left| {
+                let mut request = tonic::Request::new(UnlockKeyRequest {});
+                request.set_timeout(left);
+                async move { control.get_unlock_key(request).await }
+            })
+            .await?;
+        Ok(response.key)
+    }
+
+    /// Returns the status of this host's daemon.
+    pub async fn info(&self) -> Result<InfoResponse> {
+        let mut local = self.local("info")?;
+        self.bounded(local.info(InfoRequest {})).await
+    }
+
+    /// Makes one call without retries, within the deadline; for calls that are not idempotent.
+    pub async fn bounded<T>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T> {
+        match tokio::time::timeout(self.timeout, call).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) => Err(Error::from(status)),
+            Err(_) => Err(self.too_late()),
+        }
+    }
+
+    /// Makes one call without a deadline, because the daemon sets its own: tasks may take their
+    /// whole grace period to stop.
+    pub async fn to_the_end<T>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T> {
+        Ok(call.await?.into_inner())
+    }
+
+    /// Returns a service by id, name or unique prefix.
+    pub async fn service(&self, reference: &str) -> Result<Service> {
+        self.service_at(reference, 0).await
+    }
+
+    /// Returns a service in order to update it from `version`.
+    pub async fn service_at(&self, reference: &str, version: u64) -> Result<Service> {
+        match self.get_at(Kind::Service, reference, version).await?.object {
+            Some(object::Object::Service(service)) => Ok(service),
+            other => Err(unexpected("a service", other.as_ref())),
+        }
+    }
+
+    /// Returns a node by id, hostname, unique prefix, or `self`.
+    pub async fn node(&self, reference: &str) -> Result<Node> {
+        match self.get(Kind::Node, reference).await?.object {
+            Some(object::Object::Node(node)) => Ok(node),
+            other => Err(unexpected("a node", other.as_ref())),
+        }
+    }
+
+    /// Returns a task by id or unique prefix.
+    pub async fn task(&self, reference: &str) -> Result<Task> {
+        match self.get(Kind::Task, reference).await?.object {
+            Some(object::Object::Task(task)) => Ok(task),
+            other => Err(unexpected("a task", other.as_ref())),
+        }
+    }
+
+    /// Returns a network by id, name or unique prefix.
+    pub async fn network(&self, reference: &str) -> Result<Network> {
+        match self.get(Kind::Network, reference).await?.object {
+            Some(object::Object::Network(network)) => Ok(network),
+            other => Err(unexpected("a network", other.as_ref())),
+        }
+    }
+
+    /// Returns the swarm's cluster object.
+    pub async fn cluster(&self) -> Result<Cluster> {
+        match self.get(Kind::Cluster, "default").await?.object {
+            Some(object::Object::Cluster(cluster)) => Ok(cluster),
+            other => Err(unexpected("the swarm", other.as_ref())),
+        }
+    }
+}
+
+/// Builds a filter for objects whose `key` is `value`.
+pub fn term(key: &str, value: &str) -> FilterTerm {
+    FilterTerm {
+        key: key.to_owned(),
+        value: value.to_owned(),
+    }
+}
+
+fn unexpected(wanted: &str, got: Option<&object::Object>) -> Error {
+    let got = match got {
+        Some(object::Object::Cluster(_)) => "the swarm",
+        Some(object::Object::Node(_)) => "a node",
+        Some(object::Object::Service(_)) => "a service",
+        Some(object::Object::Task(_)) => "a task",
+        Some(object::Object::Secret(_)) => "a secret",
+        Some(object::Object::Config(_)) => "a config",
+        Some(object::Object::Network(_)) => "a network",
+        Some(object::Object::Volume(_)) => "a volume",
+        None => "nothing",
+    };
+    Error::internal(format!("asked for {wanted}, the manager sent {got}"))
+        .hint("skep version shows whether client and daemon are of the same version")
+}
+
+/// Generates a unique request id, by which managers deduplicate retries.
+fn request_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+/// Adds a hint to an error that has none.
+trait HintOr {
+    fn hint_or(self, hint: &str) -> Self;
+}
+
+impl HintOr for Error {
+    fn hint_or(self, hint: &str) -> Self {
+        if self.hint.is_empty() {
+            self.hint(hint)
+        } else {
+            self
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_connection_is_retried_and_a_managers_word_is_not() {
+        assert!(Error::from(Status::unknown("transport error")).is_retryable());
+        assert!(Error::from(Status::cancelled("gone")).is_retryable());
+        let said: Status = Error::internal("a bug").into();
+        assert!(!Error::from(said).is_retryable());
+        let said: Status = Error::unavailable("no leader").into();
+        assert_eq!(Error::from(said).message, "no leader");
+    }
+
+    #[test]
+    fn request_ids_differ() {
+        assert_ne!(request_id(), request_id());
+        assert_eq!(request_id().len(), 32);
+    }
+}

@@ -1,0 +1,293 @@
+//! Normalizes a compose tree: expands short forms to long ones and rejects unknown keys.
+
+use std::path::{Component, Path, PathBuf};
+
+use skep_proto::suggest;
+use skep_proto::Result;
+
+use super::schema::Shape;
+use super::tree::{At, Map, Node, Over, Value, join, wrong};
+use crate::parse::words;
+
+/// Position of a value in the tree, with the context for resolving paths in it.
+#[derive(Debug, Clone)]
+pub struct ValuePosition<'a> {
+    /// Keys that lead to the value, such as `services.web.ports[0]`.
+    pub path: String,
+    /// Project folder, the base of relative paths.
+    pub folder: &'a Path,
+    /// User's home folder, for `~`.
+    pub home: Option<&'a str>,
+    /// Whether variables stay uninterpolated; a value with `$` then cannot be checked as a number.
+    pub unfilled: bool,
+}
+
+impl ValuePosition<'_> {
+    /// Returns the position of a mapping's entry.
+    pub fn key(&self, key: &str) -> Self {
+        Self {
+            path: join(&self.path, key),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the position of a list's item.
+    pub fn item(&self, index: usize) -> Self {
+        Self {
+            path: format!("{}[{index}]", self.path),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the absolute form of a path. URLs, `-` for standard input and paths that begin with
+    /// an uninterpolated variable stay as they are.
+    pub fn absolute(&self, text: &str) -> String {
+        let is_whole = text == "-" || text.starts_with('/') || is_elsewhere(text);
+        if is_whole || (self.unfilled && text.starts_with('$')) {
+            return text.to_owned();
+        }
+        if let (Some(home), Some(rest)) = (self.home, text.strip_prefix('~'))
+            && (rest.is_empty() || rest.starts_with('/'))
+        {
+            return format!("{home}{rest}");
+        }
+        let mut whole = PathBuf::new();
+        for part in self.folder.join(text).components() {
+            match part {
+                Component::CurDir => {}
+                Component::ParentDir => {
+                    whole.pop();
+                }
+                part => whole.push(part),
+            }
+        }
+        whole.to_string_lossy().into_owned()
+    }
+
+    /// Returns an error with this position.
+    pub fn wrong(&self, at: &At, message: impl std::fmt::Display) -> skep_proto::Error {
+        wrong(at, &self.path, message)
+    }
+}
+
+/// Returns the long form of a value that must match `shape`.
+pub fn canonical(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+    // A value under `!reset` is removed, so its form does not matter.
+    if node.over == Over::Remove {
+        return Ok(node.clone());
+    }
+    let mut long = match shape {
+        Shape::Any => node.clone(),
+        Shape::Short(rewrite, shape) if !node.is_null() => {
+            canonical(&rewrite(node, place)?, shape, place)?
+        }
+        Shape::Whole(shape) => canonical(node, shape, place)?,
+        Shape::Either(a, b) => {
+            let shape = if accepts(a, node) { a } else { b };
+            canonical(node, shape, place)?
+        }
+        _ if node.is_null() => node.clone(),
+        Shape::Keys(_) => Node::new(Value::Map(keys(node, shape, place)?), &node.at),
+        Shape::Names(shape) => names(node, shape, place)?,
+        Shape::NamesOrList(shape) => match node.as_seq() {
+            None => names(node, shape, place)?,
+            Some(items) => {
+                let entries = items.iter().map(|item| match item.scalar() {
+                    Some(name) => Ok((name.to_owned(), Node::new(Value::Null, &item.at))),
+                    None => Err(unlike(item, "a name", place)),
+                });
+                Node::new(Value::Map(entries.collect::<Result<_>>()?), &node.at)
+            }
+        },
+        Shape::List(shape, identity) => list(node, shape, *identity, place)?,
+        Shape::OneOrList(shape, identity) => match &node.value {
+            Value::Seq(_) => list(node, shape, *identity, place)?,
+            _ => Node::new(Value::Seq(vec![canonical(node, shape, place)?]), &node.at),
+        },
+        Shape::Pairs | Shape::Options => pairs(node, place)?,
+        Shape::Command => command(node, place)?,
+        Shape::Short(..) => node.clone(),
+        scalar => self::scalar(node, scalar, place)?,
+    };
+    long.over = node.over;
+    long.at = node.at.clone();
+    Ok(long)
+}
+
+fn accepts(shape: &Shape, node: &Node) -> bool {
+    match (&node.value, shape) {
+        (Value::Map(_), shape) => matches!(
+            shape,
+            Shape::Keys(_) | Shape::Names(_) | Shape::Pairs | Shape::Options
+        ),
+        (Value::Seq(_), shape) => matches!(shape, Shape::List(..)),
+        (_, shape) => !matches!(shape, Shape::Keys(_) | Shape::Names(_) | Shape::List(..)),
+    }
+}
+
+fn unlike(node: &Node, wanted: &str, place: &ValuePosition<'_>) -> skep_proto::Error {
+    place.wrong(&node.at, format!("expected {wanted}, not {}", node.kind()))
+}
+
+fn keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Map> {
+    let entries = node
+        .as_map()
+        .ok_or_else(|| unlike(node, "a mapping", place))?;
+    let mut long = Map::new();
+    for (key, entry) in entries {
+        let inner = place.key(key);
+        let value = match shape.of(key) {
+            Some(shape) => canonical(entry, shape, &inner)?,
+            None if key.starts_with("x-") => entry.clone(),
+            None => {
+                let known: Vec<&str> = shape.keys().iter().map(|k| k.name).collect();
+                let meant = suggest::nearest(key, &known).map_or_else(
+                    || "keys of your own begin with x-".to_owned(),
+                    |near| format!("did you mean {near}?"),
+                );
+                return Err(wrong(&entry.at, &inner.path, "there is no such key").hint(meant));
+            }
+        };
+        long.insert(key.clone(), value);
+    }
+    Ok(long)
+}
+
+fn names(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+    let entries = node
+        .as_map()
+        .ok_or_else(|| unlike(node, "a mapping of names", place))?;
+    let entries = entries
+        .iter()
+        .map(|(name, entry)| Ok((name.clone(), canonical(entry, shape, &place.key(name))?)));
+    Ok(Node::new(
+        Value::Map(entries.collect::<Result<_>>()?),
+        &node.at,
+    ))
+}
+
+fn list(
+    node: &Node,
+    shape: &Shape,
+    identity: Option<super::schema::Identity>,
+    place: &ValuePosition<'_>,
+) -> Result<Node> {
+    let items = node.as_seq().ok_or_else(|| unlike(node, "a list", place))?;
+    let items = items.iter().enumerate().map(|(i, item)| {
+        let place = place.item(i);
+        if item.is_null() {
+            return Err(place.wrong(&item.at, "is empty"));
+        }
+        canonical(item, shape, &place)
+    });
+    let items: Vec<Node> = items.collect::<Result<_>>()?;
+    Ok(Node::new(
+        Value::Seq(super::merge::unique(items, identity)),
+        &node.at,
+    ))
+}
+
+/// Converts `KEY=value` items to a mapping; a key alone has a null value.
+fn pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    let mut long = Map::new();
+    match &node.value {
+        Value::Map(entries) => {
+            for (key, entry) in entries {
+                let value = match (&entry.value, entry.scalar()) {
+                    (Value::Null, _) => Value::Null,
+                    (_, Some(text)) => Value::Text(text.to_owned()),
+                    _ => return Err(unlike(entry, "a string or number", &place.key(key))),
+                };
+                let value = Node {
+                    value,
+                    ..entry.clone()
+                };
+                long.insert(key.clone(), value);
+            }
+        }
+        Value::Seq(items) => {
+            for (i, item) in items.iter().enumerate() {
+                let text = item
+                    .scalar()
+                    .ok_or_else(|| unlike(item, "KEY=value", &place.item(i)))?;
+                // An item such as `${TLS:+secure=true}` may interpolate to nothing.
+                if text.is_empty() {
+                    continue;
+                }
+                let (key, value) = match text.split_once('=') {
+                    Some((key, value)) => (key, Value::Text(value.to_owned())),
+                    None => (text, Value::Null),
+                };
+                if key.trim().is_empty() {
+                    return Err(place.item(i).wrong(&item.at, "expected KEY=value"));
+                }
+                long.insert(key.to_owned(), Node::new(value, &item.at));
+            }
+        }
+        _ => return Err(unlike(node, "a mapping, or a list of KEY=value", place)),
+    }
+    Ok(Node::new(Value::Map(long), &node.at))
+}
+
+fn command(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    if let Some(line) = node.scalar() {
+        let words = words(line).map_err(|e| place.wrong(&node.at, e))?;
+        let words = words.into_iter().map(|word| Node::text(word, &node.at));
+        return Ok(Node::new(Value::Seq(words.collect()), &node.at));
+    }
+    list(node, &Shape::Text, None, place)
+}
+
+fn scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+    let wanted = match shape {
+        Shape::Bool => "true or false",
+        Shape::Integer => "a whole number",
+        Shape::Number => "a number",
+        _ => "a string",
+    };
+    let Some(text) = node.scalar() else {
+        return Err(unlike(node, wanted, place));
+    };
+    let value = match shape {
+        _ if place.unfilled && text.contains('$') => Value::Text(text.to_owned()),
+        Shape::Path => Value::Text(place.absolute(text)),
+        Shape::Bool => match text.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" | "y" | "1" => Value::Plain("true".into()),
+            "false" | "no" | "off" | "n" | "0" => Value::Plain("false".into()),
+            _ => return Err(place.wrong(&node.at, format!("expected {wanted}, not {text:?}"))),
+        },
+        Shape::Integer => match integer(text.trim()) {
+            Some(number) => Value::Plain(number.to_string()),
+            None => return Err(place.wrong(&node.at, format!("expected {wanted}, not {text:?}"))),
+        },
+        Shape::Number => match text.trim().parse::<f64>() {
+            Ok(number) if number.is_finite() => Value::Plain(number.to_string()),
+            _ => return Err(place.wrong(&node.at, format!("expected {wanted}, not {text:?}"))),
+        },
+        _ => Value::Text(text.to_owned()),
+    };
+    Ok(Node::new(value, &node.at))
+}
+
+/// Parses a whole number in one of YAML's spellings, such as `65_536`, `0x10` or `2.0`.
+fn integer(text: &str) -> Option<i64> {
+    let text = text.replace('_', "");
+    match text.split_at_checked(2) {
+        Some(("0x", digits)) => i64::from_str_radix(digits, 16).ok(),
+        Some(("0o", digits)) => i64::from_str_radix(digits, 8).ok(),
+        _ => text.strip_suffix(".0").unwrap_or(&text).parse().ok(),
+    }
+}
+
+/// Whether `text` is a repository or archive URL, which Docker fetches, not a local path.
+pub(super) fn is_elsewhere(text: &str) -> bool {
+    let begins = [
+        "https://",
+        "http://",
+        "git://",
+        "ssh://",
+        "git@",
+        "github.com/",
+    ];
+    begins.iter().any(|begin| text.starts_with(begin))
+}

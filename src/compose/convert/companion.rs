@@ -1,0 +1,160 @@
+//! Services that run in the tasks of another one, as its further containers: `network_mode:
+//! service:NAME` makes a service a sidecar of NAME, and `x-skep.role: init` an init container.
+
+use std::collections::BTreeMap;
+
+use skep_proto::suggest;
+use skep_proto::Result;
+use skep_proto::v1::{Companion, CompanionKind, Condition, Dependency, TaskSpec};
+
+use super::{CompanionImage, DesiredService, Project, deploy};
+use crate::view::View;
+
+/// Beginning of a network mode that names another service.
+const OF_SERVICE: &str = "service:";
+/// Keys of the service whose tasks these containers are in; compose refuses most of them as well.
+const OF_THE_OWNER: &[&str] = &[
+    "ports",
+    "networks",
+    "hostname",
+    "dns",
+    "dns_opt",
+    "dns_search",
+    "extra_hosts",
+];
+/// Keys that have no effect, because the other service decides about the tasks.
+const LEFT_OUT: &[&str] = &["restart", "scale", "logging", "platform"];
+
+/// Returns the service in whose tasks each further container runs, by the key of the container.
+pub fn owners(services: &View<'_>) -> Result<BTreeMap<String, String>> {
+    let mut owners = BTreeMap::new();
+    let count = services.entries().count();
+    for (name, service) in services.entries() {
+        let Some(first) = joined(&service) else {
+            continue;
+        };
+        // A container may join another one that has joined a third.
+        let (mut owner, mut steps) = (first, 0);
+        let mode = service.get("network_mode");
+        loop {
+            let found = services.get(owner);
+            if !found.is_there() {
+                let known: Vec<&str> = services.entries().map(|(name, _)| name).collect();
+                return Err(mode.wrong(suggest::unknown("service", owner, &known)));
+            }
+            match joined(&found) {
+                None => break,
+                Some(next) => owner = next,
+            }
+            steps += 1;
+            if steps > count {
+                return Err(mode.wrong("services join each other's networks in a circle"));
+            }
+        }
+        owners.insert(name.to_owned(), owner.to_owned());
+    }
+    Ok(owners)
+}
+
+/// Returns the service whose network namespace this one joins.
+pub fn joined<'a>(service: &View<'a>) -> Option<&'a str> {
+    service.get("network_mode").word()?.strip_prefix(OF_SERVICE)
+}
+
+/// Adds the container `name` to the tasks of its owner.
+pub fn add(
+    project: &Project<'_>,
+    name: &str,
+    view: &View<'_>,
+    owner: &mut DesiredService,
+) -> Result<()> {
+    for key in OF_THE_OWNER {
+        let given = view.get(key);
+        if given.is_there() {
+            let of = joined(view).unwrap_or_default();
+            let message = format!("it has the network of {of}, where {key} has to be said");
+            return Err(given.wrong(message));
+        }
+    }
+    warn(project, name, view);
+    let container = project.container(name, view)?;
+    let mut alone = TaskSpec::default();
+    let resources = deploy::resources(&mut alone, view)?;
+    if alone.gpus.is_some() || !alone.generic_resources.is_empty() {
+        let place = view.get("deploy").get("resources").get("reservations");
+        return Err(place.wrong("GPUs and generic resources are for the service's own container"));
+    }
+    let role: Option<CompanionKind> = view.get("x-skep").get("role").choice()?;
+    let own_name = view.get("x-skep").get("container");
+    let companion = Companion {
+        name: own_name.word().unwrap_or(name).to_owned(),
+        kind: role.unwrap_or_default().into(),
+        container: Some(container.spec),
+        resources,
+    };
+    owner.companions.push(CompanionImage {
+        name: companion.name.clone(),
+        build: container.build,
+        must_build: container.must_build,
+    });
+    let task = owner.spec.task.get_or_insert_default();
+    task.companions.push(companion);
+    Ok(())
+}
+
+fn warn(project: &Project<'_>, name: &str, view: &View<'_>) {
+    let deploy = view.get("deploy");
+    let of_deploy = deploy.entries().map(|(key, _)| format!("deploy.{key}"));
+    let of_deploy = of_deploy.filter(|key| key != "deploy.resources");
+    let others = LEFT_OUT.iter().filter(|key| view.get(key).is_there());
+    let of_skep = view.get("x-skep");
+    let of_skep = of_skep.entries().map(|(key, _)| key);
+    let of_skep = of_skep.filter(|key| !["role", "container"].contains(key));
+    let keys: Vec<String> = others
+        .map(|key| (*key).to_owned())
+        .chain(of_deploy)
+        .chain(of_skep.map(|key| format!("x-skep.{key}")))
+        .collect();
+    if !keys.is_empty() {
+        let of = joined(view).unwrap_or_default();
+        project.warnings.borrow_mut().push(format!(
+            "{} is ignored ({name}): it runs in the tasks of {of}, which says it",
+            keys.join(", ")
+        ));
+    }
+}
+
+/// Returns a service's dependencies with owners in place of their further containers, and with the
+/// dependencies of its own ones.
+pub fn dependencies(
+    stack: &str,
+    name: &str,
+    all: &BTreeMap<String, Vec<Dependency>>,
+    owners: &BTreeMap<String, String>,
+) -> Vec<Dependency> {
+    let own = owners.iter().filter(|(_, owner)| *owner == name);
+    let names = std::iter::once(name).chain(own.map(|(companion, _)| companion.as_str()));
+    let mut found: Vec<Dependency> = Vec::new();
+    for dependency in names.filter_map(|name| all.get(name)).flatten() {
+        let mut dependency = dependency.clone();
+        let key = dependency.service.strip_prefix(stack);
+        let key = key.and_then(|key| key.strip_prefix('_'));
+        if let Some(owner) = key.and_then(|key| owners.get(key)) {
+            dependency.service = format!("{stack}_{owner}");
+            dependency.set_condition(match dependency.condition() {
+                Condition::Healthy => Condition::Healthy,
+                _ => Condition::Started,
+            });
+        }
+        if dependency.service == format!("{stack}_{name}") {
+            continue;
+        }
+        let known = found.iter_mut().find(|d| d.service == dependency.service);
+        match known {
+            // A later condition includes the earlier ones.
+            Some(known) => known.condition = known.condition.max(dependency.condition),
+            None => found.push(dependency),
+        }
+    }
+    found
+}

@@ -1,0 +1,197 @@
+//! Container spec of a service.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use skep_proto::Result;
+use skep_proto::v1::{ContainerSpec, Device, DnsConfig, HealthCheck, Ulimit};
+
+use super::Project;
+use crate::parse::capabilities;
+use crate::parse;
+use crate::variables::{Rules, Source};
+use crate::view::View;
+use crate::text;
+
+/// Converts the container spec, without mounts, secrets and configs.
+pub fn container(project: &Project<'_>, view: &View<'_>) -> Result<ContainerSpec> {
+    let (cap_add, cap_drop) =
+        capabilities::given(&view.get("cap_add").texts(), &view.get("cap_drop").texts());
+    let mut container = ContainerSpec {
+        command: view.get("entrypoint").texts(),
+        args: view.get("command").texts(),
+        env: environment(project, view)?,
+        dir: view.get("working_dir").text(),
+        user: view.get("user").text(),
+        groups: view.get("group_add").texts(),
+        hostname: view.get("hostname").text(),
+        labels: labels(project, view)?,
+        tty: view.get("tty").flag(),
+        open_stdin: view.get("stdin_open").flag(),
+        read_only: view.get("read_only").flag(),
+        init: view.get("init").word().map(|word| word == "true"),
+        stop_signal: view.get("stop_signal").text(),
+        stop_grace_period_ns: view.get("stop_grace_period").read(parse::duration)?,
+        health: health(&view.get("healthcheck"))?,
+        dns: dns(view),
+        cap_add,
+        cap_drop,
+        sysctls: view.get("sysctls").pairs().into_iter().collect(),
+        isolation: view.get("isolation").text(),
+        oom_score_adj: view.get("oom_score_adj").number()?.unwrap_or_default(),
+        shm_size_bytes: view.get("shm_size").read(parse::size)?,
+        privileged: view.get("privileged").flag(),
+        ..ContainerSpec::default()
+    };
+    for item in view.get("extra_hosts").items() {
+        let entry = item.read(parse::host_entry)?;
+        container.hosts.extend(entry.map(|e| e.0));
+    }
+    for item in view.get("security_opt").items() {
+        if let Some(option) = item.read(parse::security_option)? {
+            option.apply(container.privileges.get_or_insert_default());
+        }
+    }
+    for item in view.get("devices").items() {
+        container.devices.push(Device {
+            source: item.get("source").text(),
+            target: item.get("target").text(),
+            permissions: item.get("permissions").text(),
+        });
+    }
+    for (name, limit) in view.get("ulimits").entries() {
+        container.ulimits.push(ulimit(name, &limit)?);
+    }
+    Ok(container)
+}
+
+/// Merges environment files, then the service's own variables over them. A name without a value
+/// takes the caller's value; if there is none, the name is passed on alone.
+fn environment(project: &Project<'_>, view: &View<'_>) -> Result<Vec<String>> {
+    let mut variables: BTreeMap<String, Option<String>> = BTreeMap::new();
+    for file in view.get("env_file").items() {
+        let is_optional = file.get("required").word() == Some("false");
+        let own = view.get("environment");
+        let outside = |name: &str| {
+            let here = || own.get(name).word().map(str::to_owned);
+            let before = || variables.get(name).cloned().flatten();
+            project.variable(name).or_else(here).or_else(before)
+        };
+        let path = file.get("path");
+        let found = pairs(project, &path, &file.get("format"), is_optional, &outside)?;
+        variables.extend(found.into_iter().map(|(name, value)| (name, Some(value))));
+    }
+    for (name, value) in view.get("environment").entries() {
+        let value = match value.word() {
+            Some(value) => Some(value.to_owned()),
+            None => project.variable(name),
+        };
+        variables.insert(name.to_owned(), value);
+    }
+    let lines = variables.into_iter().map(|(name, value)| match value {
+        Some(value) => format!("{name}={value}"),
+        None => name,
+    });
+    Ok(lines.collect())
+}
+
+fn labels(project: &Project<'_>, view: &View<'_>) -> Result<BTreeMap<String, String>> {
+    let mut labels = BTreeMap::new();
+    for file in view.get("label_file").items() {
+        let before = |name: &str| labels.get(name).cloned();
+        let outside = |name: &str| project.variable(name).or_else(|| before(name));
+        let found = pairs(project, &file, &View::of(None, ""), false, &outside)?;
+        labels.extend(found);
+    }
+    labels.extend(view.get("labels").pairs());
+    Ok(labels)
+}
+
+fn pairs(
+    project: &Project<'_>,
+    path: &View<'_>,
+    format: &View<'_>,
+    is_optional: bool,
+    outside: &dyn Fn(&str) -> Option<String>,
+) -> Result<Vec<(String, String)>> {
+    let name = path.text();
+    let data = match project.files.read(Path::new(&name)) {
+        Ok(data) => data,
+        Err(error) if is_optional && error.kind() == std::io::ErrorKind::NotFound => {
+            return Ok(Vec::new());
+        }
+        Err(error) => return Err(path.wrong(format!("{name}: {error}"))),
+    };
+    let text = text::decode(data).map_err(|e| path.wrong(format!("{name}: {e}")))?;
+    let rules = format.read(|word| match word {
+        "raw" => Ok(Rules::Plain),
+        _ => Err(format!("{word:?} is not raw, the one format with a name")),
+    })?;
+    let source = Source {
+        file: &name,
+        rules: rules.unwrap_or(Rules::Compose),
+        outside,
+        warnings: &mut project.warnings.borrow_mut(),
+    };
+    source.read(&text)
+}
+
+fn health(view: &View<'_>) -> Result<Option<HealthCheck>> {
+    let none = || HealthCheck {
+        test: vec!["NONE".into()],
+        ..HealthCheck::default()
+    };
+    if !view.is_there() {
+        return Ok(None);
+    }
+    if view.get("disable").flag() {
+        return Ok(Some(none()));
+    }
+    let test = view.get("test");
+    let test = match test.word() {
+        Some(line) => vec!["CMD-SHELL".to_owned(), line.to_owned()],
+        None => test.texts(),
+    };
+    if test.first().is_some_and(|t| t == "NONE") {
+        return Ok(Some(none()));
+    }
+    let kinds = ["CMD", "CMD-SHELL", "HTTP", "TCP"];
+    if test
+        .first()
+        .is_some_and(|first| !kinds.contains(&first.as_str()))
+    {
+        return Err(view
+            .get("test")
+            .wrong("a list begins with NONE, CMD, CMD-SHELL, HTTP or TCP")
+            .hint("a line of text is run by a shell"));
+    }
+    let time = |key| view.get(key).read(parse::duration);
+    Ok(Some(HealthCheck {
+        test,
+        interval_ns: time("interval")?.unwrap_or_default(),
+        timeout_ns: time("timeout")?.unwrap_or_default(),
+        retries: view.get("retries").number()?.unwrap_or_default(),
+        start_period_ns: time("start_period")?.unwrap_or_default(),
+        start_interval_ns: time("start_interval")?.unwrap_or_default(),
+    }))
+}
+
+fn dns(view: &View<'_>) -> Option<DnsConfig> {
+    let dns = DnsConfig {
+        nameservers: view.get("dns").texts(),
+        search: view.get("dns_search").texts(),
+        options: view.get("dns_opt").texts(),
+    };
+    (dns != DnsConfig::default()).then_some(dns)
+}
+
+fn ulimit(name: &str, view: &View<'_>) -> Result<Ulimit> {
+    let text = match view.word() {
+        Some(both) => format!("{name}={both}"),
+        None => match (view.get("soft").word(), view.get("hard").word()) {
+            (Some(soft), Some(hard)) => format!("{name}={soft}:{hard}"),
+            _ => return Err(view.wrong("expected a number, or soft and hard")),
+        },
+    };
+    parse::ulimit(&text).map_err(|e| view.wrong(e))
+}

@@ -1,0 +1,309 @@
+//! Replicas, placement, resources and update policy of a service.
+
+use skep_proto::Result;
+use skep_proto::v1::{
+    EndpointMode, EndpointSpec, GenericResource, GpuRequest, LogDriver, Placement, Platform,
+    PortConfig, ResourceRequirements, RestartCondition, RestartPolicy, ServiceSpec, TaskSpec,
+    UpdateConfig,
+};
+
+use crate::parse::{MODES, mode as parse_mode};
+use crate::parse;
+use crate::view::View;
+
+/// Fills in all parts of the spec except the container. Returns whether the file sets the number of
+/// replicas.
+pub fn apply(spec: &mut ServiceSpec, view: &View<'_>) -> Result<bool> {
+    let deploy = view.get("deploy");
+    let mode = deploy.get("mode");
+    let word = mode.word().unwrap_or("replicated");
+    if !MODES.contains(&word) {
+        return Err(mode.wrong(format!("{word:?} is none of {}", MODES.join(", "))));
+    }
+    let (replicas, scale) = (deploy.get("replicas"), view.get("scale"));
+    let count = match replicas.number::<u64>()? {
+        Some(count) => Some(count),
+        None => scale.number::<u64>()?,
+    };
+    let place = if replicas.is_there() {
+        &replicas
+    } else {
+        &scale
+    };
+    spec.mode = Some(parse_mode(word, count).map_err(|e| place.wrong(e.message))?);
+    spec.update = rollout(&deploy.get("update_config"))?;
+    spec.rollback = rollout(&deploy.get("rollback_config"))?;
+    let mut ports = Vec::new();
+    for item in view.get("ports").items() {
+        ports.push(port(&item)?);
+    }
+    let endpoint_mode = deploy.get("endpoint_mode").choice()?;
+    spec.endpoint = Some(EndpointSpec {
+        ports,
+        mode: endpoint_mode.unwrap_or(EndpointMode::Vip).into(),
+        ..EndpointSpec::default()
+    });
+    let task = spec.task.get_or_insert_default();
+    task.resources = resources(task, view)?;
+    task.restart = restart(view)?;
+    task.placement = placement(view)?;
+    let logging = view.get("logging");
+    task.log_driver = logging.is_there().then(|| LogDriver {
+        name: logging.get("driver").text(),
+        options: logging.get("options").pairs().into_iter().collect(),
+    });
+    Ok(count.is_some())
+}
+
+fn rollout(view: &View<'_>) -> Result<Option<UpdateConfig>> {
+    if !view.is_there() {
+        return Ok(None);
+    }
+    let mut config = UpdateConfig {
+        // Without a default of 1, the unset field would be 0, which means all at once.
+        parallelism: view.get("parallelism").number()?.unwrap_or(1),
+        delay_ns: view.get("delay").read(parse::duration)?.unwrap_or_default(),
+        monitor_ns: view.get("monitor").read(parse::duration)?,
+        max_failure_ratio: view
+            .get("max_failure_ratio")
+            .read(parse::ratio)?
+            .unwrap_or_default(),
+        ..UpdateConfig::default()
+    };
+    if let Some(action) = view.get("failure_action").choice()? {
+        config.set_failure_action(action);
+    }
+    if let Some(order) = view.get("order").choice()? {
+        config.set_order(order);
+    }
+    Ok(Some(config))
+}
+
+fn port(view: &View<'_>) -> Result<PortConfig> {
+    let bind = view.get("host_ip").text();
+    let number = |key| {
+        view.get(key).read(|text| {
+            text.parse::<u16>()
+                .map(u32::from)
+                .map_err(|_| format!("{text} is no port from 1 to 65535"))
+        })
+    };
+    let mut port = PortConfig {
+        name: view.get("name").text(),
+        target_port: number("target")?.unwrap_or_default(),
+        published_port: number("published")?.unwrap_or_default(),
+        bind: match bind.as_str() {
+            "0.0.0.0" | "::" => String::new(),
+            _ => bind,
+        },
+        ..PortConfig::default()
+    };
+    if let Some(protocol) = view.get("protocol").choice()? {
+        port.set_protocol(protocol);
+    }
+    if let Some(mode) = view.get("mode").choice()? {
+        port.set_mode(mode);
+    }
+    let version = view.get("x-skep").get("proxy_protocol");
+    port.proxy_protocol = version.read(parse::proxy_protocol)?.unwrap_or_default();
+    Ok(port)
+}
+
+/// Reads the resources from `deploy`, else from the older keys of the service itself.
+pub fn resources(task: &mut TaskSpec, view: &View<'_>) -> Result<Option<ResourceRequirements>> {
+    let resources = view.get("deploy").get("resources");
+    let (limits, reservations) = (resources.get("limits"), resources.get("reservations"));
+    let mut made = ResourceRequirements::default();
+    let either =
+        |a: View<'_>, b: &str, parse: fn(&str) -> parse::Parsed<i64>| match a.read(parse)? {
+            Some(value) => Ok(Some(value)),
+            None => view.get(b).read(parse),
+        };
+    let memory = either(limits.get("memory"), "mem_limit", parse::size)?;
+    let cpus = either(limits.get("cpus"), "cpus", parse::cpus)?;
+    let pids = match limits.get("pids").number::<i64>()? {
+        Some(pids) => Some(pids),
+        // In compose files, -1 means no limit.
+        None => view.get("pids_limit").number::<i64>()?.filter(|n| *n >= 0),
+    };
+    let swap = swap(&view.get("memswap_limit"), memory)?;
+    let swappiness = view.get("mem_swappiness").number()?;
+    if cpus.is_some()
+        || memory.is_some()
+        || pids.is_some()
+        || swap.is_some()
+        || swappiness.is_some()
+    {
+        let limits = made.limits.get_or_insert_default();
+        limits.nano_cpus = cpus.unwrap_or_default();
+        limits.memory_bytes = memory.unwrap_or_default();
+        limits.pids = pids.unwrap_or_default();
+        limits.swap_bytes = swap;
+        limits.swappiness = swappiness;
+    }
+    let cpus = reservations.get("cpus").read(parse::cpus)?;
+    let memory = either(reservations.get("memory"), "mem_reservation", parse::size)?;
+    if cpus.is_some() || memory.is_some() {
+        let reservations = made.reservations.get_or_insert_default();
+        reservations.nano_cpus = cpus.unwrap_or_default();
+        reservations.memory_bytes = memory.unwrap_or_default();
+    }
+    for item in reservations.get("generic_resources").items() {
+        let discrete = item.get("discrete_resource_spec");
+        let (kind, value) = (discrete.get("kind"), discrete.get("value"));
+        if !(kind.is_there() && value.is_there()) {
+            return Err(item.wrong("expected discrete_resource_spec with kind and value"));
+        }
+        task.generic_resources.push(GenericResource {
+            kind: kind.text(),
+            count: value.number()?.unwrap_or_default(),
+            names: Vec::new(),
+        });
+    }
+    let devices: Vec<View<'_>> = reservations
+        .get("devices")
+        .items()
+        .map(|device| (device, true))
+        .chain(view.get("gpus").items().map(|gpu| (gpu, false)))
+        .map(|(device, has_to_say)| is_gpu(&device, has_to_say).map(|()| device))
+        .collect::<Result<_>>()?;
+    task.gpus = match devices.as_slice() {
+        [] => None,
+        [one] => Some(gpus(one)?),
+        [_, more, ..] => {
+            return Err(more.wrong("GPUs are asked for twice; ask for all of them at once"));
+        }
+    };
+    Ok((made != ResourceRequirements::default()).then_some(made))
+}
+
+/// Returns the swap limit. Compose's value is the sum of memory and swap; Skep's is swap alone.
+fn swap(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
+    let Some(both) = view.read(parse::swap)?.flatten() else {
+        return Ok(None);
+    };
+    match (both, memory) {
+        (-1, _) => Ok(Some(-1)),
+        // 0 counts as unset.
+        (0, _) => Ok(None),
+        (both, Some(memory)) if both >= memory => Ok(Some(both - memory)),
+        (_, Some(_)) => Err(view.wrong("is below the memory limit, which it includes")),
+        (_, None) => Err(view.wrong("needs a limit of memory, which it includes")),
+    }
+}
+
+/// Checks that a reserved device is a GPU, the only kind that can be reserved.
+fn is_gpu(view: &View<'_>, has_to_say: bool) -> Result<()> {
+    let capabilities = view.get("capabilities").texts();
+    let says_so = capabilities.iter().any(|c| c == "gpu" || c == "nvidia");
+    if says_so || (capabilities.is_empty() && !has_to_say) {
+        return Ok(());
+    }
+    Err(view
+        .wrong("only GPUs can be reserved: capabilities: [gpu]")
+        .hint("other devices are generic_resources, or devices of the service"))
+}
+
+fn gpus(view: &View<'_>) -> Result<GpuRequest> {
+    let (count, ids) = (view.get("count"), view.get("device_ids").texts());
+    if count.is_there() && !ids.is_empty() {
+        return Err(view.wrong("count and device_ids are given at once"));
+    }
+    let number = count.read(|word| match word {
+        "all" => Ok(-1),
+        word => word
+            .parse::<i64>()
+            .ok()
+            .filter(|n| *n >= -1)
+            .ok_or_else(|| format!("{word:?} is neither a number nor all")),
+    })?;
+    Ok(GpuRequest {
+        count: match (number, ids.is_empty()) {
+            (Some(count), _) => count,
+            (None, true) => -1,
+            (None, false) => 0,
+        },
+        ids,
+    })
+}
+
+fn restart(view: &View<'_>) -> Result<Option<RestartPolicy>> {
+    let policy = view.get("deploy").get("restart_policy");
+    if policy.is_there() {
+        let mut made = RestartPolicy {
+            delay_ns: policy.get("delay").read(parse::duration)?,
+            max_attempts: policy.get("max_attempts").number()?.unwrap_or_default(),
+            window_ns: policy
+                .get("window")
+                .read(parse::duration)?
+                .unwrap_or_default(),
+            ..RestartPolicy::default()
+        };
+        if let Some(condition) = policy.get("condition").choice()? {
+            made.set_condition(condition);
+        }
+        return Ok(Some(made));
+    }
+    let made = view.get("restart").read(|word| {
+        let (word, most) = word.split_once(':').unwrap_or((word, "0"));
+        let mut policy = RestartPolicy::default();
+        policy.set_condition(match word {
+            "no" | "false" | "none" => RestartCondition::None,
+            "always" | "unless-stopped" => RestartCondition::Any,
+            "on-failure" => RestartCondition::OnFailure,
+            _ => {
+                return Err(format!(
+                    "{word:?} is none of no, always, unless-stopped, on-failure and on-failure:N"
+                ));
+            }
+        });
+        policy.max_attempts = most
+            .parse()
+            .map_err(|_| format!("{most} is no number of attempts"))?;
+        Ok(policy)
+    })?;
+    Ok(made)
+}
+
+fn placement(view: &View<'_>) -> Result<Option<Placement>> {
+    let says = view.get("deploy").get("placement");
+    let mut made = Placement {
+        constraints: says.get("constraints").texts(),
+        max_replicas: says
+            .get("max_replicas_per_node")
+            .number()?
+            .unwrap_or_default(),
+        ..Placement::default()
+    };
+    for item in says.get("preferences").items() {
+        let spread = item.get("spread");
+        let label = spread
+            .word()
+            .ok_or_else(|| item.wrong("spread is missing"))?;
+        made.spread_over.push(label.to_owned());
+    }
+    made.platforms.extend(view.get("platform").read(platform)?);
+    Ok((made != Placement::default()).then_some(made))
+}
+
+/// Parses a platform such as `linux/amd64`; a variant after it is ignored, since the image
+/// determines it.
+fn platform(text: &str) -> Result<Platform, String> {
+    let mut parts = text.split('/');
+    let (os, architecture) = match (parts.next(), parts.next()) {
+        (Some(os), Some(architecture)) if !os.is_empty() => (os, architecture),
+        (Some(os @ "linux"), None) => (os, ""),
+        _ => return Err(format!("{text:?}: expected a platform such as linux/amd64")),
+    };
+    // Nodes report the kernel's names of architectures, which differ from those of images.
+    let architecture = match architecture {
+        "amd64" => "x86_64",
+        "arm64" => "aarch64",
+        "386" => "i386",
+        other => other,
+    };
+    Ok(Platform {
+        architecture: architecture.to_owned(),
+        os: os.to_owned(),
+    })
+}

@@ -1,0 +1,85 @@
+//! Secrets and configs of a stack, with the sources of their content.
+
+use std::path::Path;
+
+use skep_proto::v1::{FileSpec, Kind};
+use skep_proto::{Error, Result};
+
+use super::{NAMESPACE, Project, is_external};
+use crate::view::View;
+
+/// Secret or config that the stack creates.
+#[derive(Debug, Clone, PartialEq)]
+pub struct FileOf {
+    /// Whether it is a secret or a config.
+    pub kind: Kind,
+    /// Desired spec of the secret or config.
+    pub spec: FileSpec,
+}
+
+/// Converts an entry of the `secrets` or `configs` section; `None` if it is external.
+pub fn made(
+    project: &Project<'_>,
+    kind: Kind,
+    name: &str,
+    view: &View<'_>,
+) -> Result<Option<FileOf>> {
+    if is_external(view) {
+        let more = [
+            "file",
+            "content",
+            "environment",
+            "labels",
+            "template_driver",
+        ];
+        if let Some(key) = more.into_iter().find(|key| view.get(key).is_there()) {
+            let message = "is given for something external, which is made elsewhere";
+            return Err(view.get(key).wrong(message));
+        }
+        return Ok(None);
+    }
+    let sources = ["file", "content", "environment"];
+    let given: Vec<&str> = sources
+        .into_iter()
+        .filter(|key| view.get(key).is_there())
+        .collect();
+    let [source] = given.as_slice() else {
+        let error = match given.is_empty() {
+            true => view.wrong("has no content"),
+            false => view.wrong(format!("has {} at once", given.join(" and "))),
+        };
+        return Err(error.hint("give one of file, content and environment, or external: true"));
+    };
+    let from = view.get(source);
+    let text = from.text();
+    let data = match *source {
+        "file" => project
+            .files
+            .read(Path::new(&text))
+            .map_err(|e| from.wrong(format!("{text}: {e}")))?,
+        "content" => text.into_bytes(),
+        _ => project
+            .variable(&text)
+            .ok_or_else(|| from.wrong(format!("the variable {text} is not set")))?
+            .into_bytes(),
+    };
+    if data.is_empty() {
+        return Err(nothing_in(&from));
+    }
+    let mut labels: std::collections::BTreeMap<_, _> =
+        view.get("labels").pairs().into_iter().collect();
+    labels.insert(NAMESPACE.to_owned(), project.name.to_owned());
+    Ok(Some(FileOf {
+        kind,
+        spec: FileSpec {
+            name: name.to_owned(),
+            labels,
+            data,
+            templating: view.get("template_driver").text(),
+        },
+    }))
+}
+
+fn nothing_in(from: &View<'_>) -> Error {
+    from.wrong("there is nothing in it")
+}

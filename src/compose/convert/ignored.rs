@@ -1,0 +1,113 @@
+//! Warnings about ignored keys: one for each key, with all services or sections that use it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::OF_THE_ENGINE;
+use super::companion::joined;
+use crate::schema::{self, Shape};
+use crate::tree::{Node, Value};
+use crate::view::View;
+
+/// Ignored keys, each with the reason and the names of the services or sections that use it.
+type IgnoredKeys<'a> = BTreeMap<String, (&'static str, BTreeSet<&'a str>)>;
+
+/// Returns one warning for each ignored key.
+pub fn warnings(root: &View<'_>) -> Vec<String> {
+    let mut found = IgnoredKeys::new();
+    for key in schema::FILE.keys() {
+        let section = root.get(key.name);
+        let Some(node) = section.node() else {
+            continue;
+        };
+        match (key.ignored, key.shape) {
+            (Some(why), _) => note(&mut found, key.name, why, "the file"),
+            (None, Shape::Names(shape)) => {
+                let entries = node.as_map().into_iter().flatten();
+                for (name, entry) in entries {
+                    // Keys of a service are shown without a prefix.
+                    let path = match key.name {
+                        "services" => "",
+                        section => section,
+                    };
+                    walk(&mut found, entry, shape, path, name);
+                }
+            }
+            _ => {}
+        }
+    }
+    let mut warnings: Vec<String> = found
+        .into_iter()
+        .map(|(key, (why, who))| {
+            let who: Vec<&str> = who.into_iter().collect();
+            format!("{key} is ignored ({}): {why}", who.join(", "))
+        })
+        .collect();
+    let services = root.get("services");
+    let both: Vec<&str> = services
+        .entries()
+        .filter(|(_, s)| {
+            s.get("restart").is_there() && s.get("deploy").get("restart_policy").is_there()
+        })
+        .map(|(name, _)| name)
+        .collect();
+    if !both.is_empty() {
+        warnings.push(format!(
+            "restart is ignored ({}): deploy.restart_policy says it",
+            both.join(", ")
+        ));
+    }
+    let elsewhere = services.entries().filter(|(_, service)| {
+        let mode = service.get("network_mode").word();
+        mode.is_some_and(|mode| !OF_THE_ENGINE.contains(&mode)) && joined(service).is_none()
+    });
+    let elsewhere: Vec<&str> = elsewhere.map(|(name, _)| name).collect();
+    if !elsewhere.is_empty() {
+        warnings.push(format!(
+            "network_mode is ignored ({}) but for host, bridge, none and service:NAME: a task has \
+             namespaces of its own",
+            elsewhere.join(", ")
+        ));
+    }
+    warnings
+}
+
+fn note<'a>(found: &mut IgnoredKeys<'a>, key: &str, why: &'static str, who: &'a str) {
+    let entry = found.entry(key.to_owned());
+    entry
+        .or_insert_with(|| (why, BTreeSet::new()))
+        .1
+        .insert(who);
+}
+
+fn walk<'a>(found: &mut IgnoredKeys<'a>, node: &Node, shape: &Shape, path: &str, who: &'a str) {
+    match (&node.value, shape) {
+        (_, Shape::Short(_, inner) | Shape::Whole(inner)) => walk(found, node, inner, path, who),
+        (Value::Map(entries), Shape::Keys(keys)) => {
+            for (name, entry) in entries {
+                let Some(key) = keys.iter().find(|k| k.name == name) else {
+                    continue;
+                };
+                let path = match path {
+                    "" => name.clone(),
+                    path => format!("{path}.{name}"),
+                };
+                match key.ignored {
+                    Some(why) if !entry.is_null() => note(found, &path, why, who),
+                    Some(_) => {}
+                    None => walk(found, entry, key.shape, &path, who),
+                }
+            }
+        }
+        (Value::Map(entries), Shape::Names(inner) | Shape::NamesOrList(inner)) => {
+            for entry in entries.values() {
+                walk(found, entry, inner, path, who);
+            }
+        }
+        (Value::Seq(items), Shape::List(inner, _) | Shape::OneOrList(inner, _)) => {
+            for item in items {
+                walk(found, item, inner, path, who);
+            }
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,295 @@
+//! Converts a normalized compose file to specs, as `service create` would fill them. Defaults and
+//! validation of specs are left to the managers.
+
+mod backup;
+mod build;
+mod companion;
+mod container;
+mod deploy;
+mod file;
+mod ignored;
+mod mount;
+mod network;
+mod order;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_proto::suggest;
+use skep_proto::v1::{ContainerSpec, FileReference, Kind, NetworkSpec, ServiceSpec};
+use skep_proto::{Error, Result};
+
+use super::files::Files;
+use super::load::Loaded;
+use super::skep;
+use super::view::View;
+use self::network::Networks;
+
+pub use build::Build;
+pub use file::FileOf;
+pub use network::OF_THE_ENGINE;
+
+pub use skep_proto::names::STACK_LABEL as NAMESPACE;
+/// Label in which Docker stores a service's image name as the compose file has it.
+pub const IMAGE: &str = "com.docker.stack.image";
+
+/// Desired state of a stack.
+#[derive(Debug, Clone, Default)]
+pub struct Stack {
+    /// Name of the stack.
+    pub name: String,
+    /// Services in dependency order.
+    pub services: Vec<DesiredService>,
+    /// Secrets and configs to create.
+    pub files: Vec<FileOf>,
+    /// Networks to create for the stack's services.
+    pub networks: Vec<NetworkSpec>,
+    /// External secrets, configs and networks, which must exist already.
+    pub external: Vec<(Kind, String)>,
+    /// Warnings, mostly about ignored keys.
+    pub warnings: Vec<String>,
+}
+
+/// Desired service.
+#[derive(Debug, Clone, Default)]
+pub struct DesiredService {
+    /// Spec as the file defines it.
+    pub spec: ServiceSpec,
+    /// Whether the file sets the number of replicas; otherwise the one set by `scale` is kept.
+    pub counted: bool,
+    /// Build section of the service's image.
+    pub build: Option<Build>,
+    /// Whether the image must be built, because the file names none.
+    pub must_build: bool,
+    /// Images of the further containers of its tasks.
+    pub companions: Vec<CompanionImage>,
+}
+
+/// Image of a further container of a service's tasks.
+#[derive(Debug, Clone, Default)]
+pub struct CompanionImage {
+    /// Name of the container within the task.
+    pub name: String,
+    /// Build section of the image.
+    pub build: Option<Build>,
+    /// Whether the image must be built, because the file names none.
+    pub must_build: bool,
+}
+
+/// Container of a service as the file defines it.
+struct Container {
+    spec: ContainerSpec,
+    build: Option<Build>,
+    must_build: bool,
+}
+
+/// Context for converting services.
+struct Project<'a> {
+    name: &'a str,
+    files: &'a dyn Files,
+    variables: &'a BTreeMap<String, String>,
+    services: View<'a>,
+    volumes: View<'a>,
+    secrets: BTreeMap<String, String>,
+    configs: BTreeMap<String, String>,
+    networks: Networks,
+    /// Warnings about environment files.
+    warnings: RefCell<Vec<String>>,
+}
+
+/// Converts a loaded file to the stack `name`.
+pub fn convert(name: &str, loaded: &Loaded, files: &dyn Files) -> Result<Stack> {
+    let root = View::of(Some(&loaded.tree), "");
+    let mut stack = Stack {
+        name: name.to_owned(),
+        warnings: loaded.warnings.clone(),
+        ..Stack::default()
+    };
+    let mut project = Project {
+        name,
+        files,
+        variables: &loaded.variables,
+        services: root.get("services"),
+        volumes: root.get("volumes"),
+        secrets: BTreeMap::new(),
+        configs: BTreeMap::new(),
+        networks: Networks::default(),
+        warnings: RefCell::default(),
+    };
+    project.networks = Networks::read(name, &root.get("networks"), |key, view| {
+        project.full_name(key, view)
+    })?;
+    for (section, kind) in [("secrets", Kind::Secret), ("configs", Kind::Config)] {
+        for (key, view) in root.get(section).entries() {
+            let full = project.full_name(key, &view);
+            match file::made(&project, kind, &full, &view)? {
+                Some(made) => stack.files.push(made),
+                None => stack.external.push((kind, full.clone())),
+            }
+            let names = match kind {
+                Kind::Secret => &mut project.secrets,
+                _ => &mut project.configs,
+            };
+            names.insert(key.to_owned(), full);
+        }
+    }
+    let services = root.get("services");
+    let names: BTreeSet<&str> = services.entries().map(|(name, _)| name).collect();
+    if names.is_empty() {
+        return Err(Error::invalid("services", "the file has no active service")
+            .hint("services of a profile are active with --profile"));
+    }
+    let containers = order::order(&services, &BTreeMap::new())?;
+    let owners = companion::owners(&services)?;
+    let mut waits = BTreeMap::new();
+    for name in &containers {
+        let view = services.get(name);
+        let own = order::dependencies(project.name, &view.get("depends_on"))?;
+        waits.insert(name.clone(), own);
+    }
+    for name in &order::order(&services, &owners)? {
+        let mut service = project.service(name, &services.get(name))?;
+        service.spec.depends_on = companion::dependencies(project.name, name, &waits, &owners);
+        for other in containers
+            .iter()
+            .filter(|other| owners.get(*other) == Some(name))
+        {
+            companion::add(&project, other, &services.get(other), &mut service)?;
+        }
+        stack.services.push(service);
+    }
+    backup::add(&project, &mut stack.services)?;
+    stack.warnings.append(&mut project.warnings.take());
+    let on_networks = services
+        .entries()
+        .filter(|(name, _)| !owners.contains_key(*name));
+    let (own, external) = project.networks.needed(on_networks.map(|(_, s)| s));
+    stack.networks = own;
+    let external = external.into_iter().map(|name| (Kind::Network, name));
+    stack.external.extend(external);
+    stack.warnings.extend(ignored::warnings(&root));
+    Ok(stack)
+}
+
+impl Project<'_> {
+    /// Returns an entry's name in the swarm: `STACK_key`, unless it is external or sets a name.
+    fn full_name(&self, key: &str, view: &View<'_>) -> String {
+        let external = view.get("external");
+        let own = external.get("name").word().or(view.get("name").word());
+        match own {
+            Some(name) => name.to_owned(),
+            None if is_external(view) => key.to_owned(),
+            None => format!("{}_{key}", self.name),
+        }
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        let outside = self.files.variable(name);
+        outside.or_else(|| self.variables.get(name).cloned())
+    }
+
+    fn service(&self, name: &str, view: &View<'_>) -> Result<DesiredService> {
+        let mut spec = ServiceSpec {
+            name: format!("{}_{name}", self.name),
+            labels: view
+                .get("deploy")
+                .get("labels")
+                .pairs()
+                .into_iter()
+                .collect(),
+            ..ServiceSpec::default()
+        };
+        let Container {
+            spec: container,
+            build,
+            must_build,
+        } = self.container(name, view)?;
+        spec.labels
+            .insert(NAMESPACE.to_owned(), self.name.to_owned());
+        spec.labels
+            .insert(IMAGE.to_owned(), container.image.clone());
+        let counted = deploy::apply(&mut spec, view)?;
+        let task = spec.task.get_or_insert_default();
+        task.container = Some(container);
+        task.networks = self.networks.of_service(name, view)?;
+        skep::apply(
+            &mut spec,
+            &view.get("x-skep"),
+            &|name| match self.services.get(name).is_there() {
+                true => format!("{}_{name}", self.name),
+                false => name.to_owned(),
+            },
+        )?;
+        Ok(DesiredService {
+            spec,
+            counted,
+            build,
+            must_build,
+            companions: Vec::new(),
+        })
+    }
+
+    /// Converts the container of the service `name`.
+    fn container(&self, name: &str, view: &View<'_>) -> Result<Container> {
+        let build = Build::of(&view.get("build"));
+        let mut image = view.get("image").text();
+        let must_build = image.trim().is_empty();
+        if must_build {
+            if build.is_none() {
+                return Err(view
+                    .wrong("image is missing")
+                    .hint("name one by image, or say by build what it is built from"));
+            }
+            image = format!("{}-{name}:latest", self.name);
+        }
+        let mut spec = container::container(self, view)?;
+        spec.labels
+            .insert(NAMESPACE.to_owned(), self.name.to_owned());
+        spec.mounts = mount::mounts(self, view)?;
+        spec.secrets = self.references(&view.get("secrets"), &self.secrets)?;
+        spec.configs = self.references(&view.get("configs"), &self.configs)?;
+        spec.image = image;
+        Ok(Container {
+            spec,
+            build,
+            must_build,
+        })
+    }
+
+    /// Converts references to secrets or configs to their names in the swarm.
+    fn references(
+        &self,
+        view: &View<'_>,
+        names: &BTreeMap<String, String>,
+    ) -> Result<Vec<FileReference>> {
+        let mut references = Vec::new();
+        for item in view.items() {
+            let source = item.get("source");
+            let key = source
+                .word()
+                .ok_or_else(|| item.wrong("source is missing"))?;
+            let Some(name) = names.get(key) else {
+                let known: Vec<&str> = names.keys().map(String::as_str).collect();
+                return Err(source.wrong(suggest::unknown("name", key, &known)));
+            };
+            let mode = item
+                .get("mode")
+                .read(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))?;
+            references.push(FileReference {
+                name: name.clone(),
+                target: item.get("target").word().unwrap_or(key).to_owned(),
+                uid: item.get("uid").text(),
+                gid: item.get("gid").text(),
+                mode: mode.unwrap_or_default(),
+                ..FileReference::default()
+            });
+        }
+        Ok(references)
+    }
+}
+
+/// Whether the entry is external, so that the stack does not create it.
+fn is_external(view: &View<'_>) -> bool {
+    let external = view.get("external");
+    external.flag() || external.get("name").is_there()
+}

@@ -1,0 +1,153 @@
+//! Mounts: volumes, binds and tmpfs.
+
+use skep_proto::suggest;
+use skep_proto::Result;
+use skep_proto::v1::{Mount, MountType};
+
+use super::{NAMESPACE, Project, is_external};
+use crate::parse;
+use crate::view::View;
+
+/// Converts all mounts of a service.
+pub fn mounts(project: &Project<'_>, service: &View<'_>) -> Result<Vec<Mount>> {
+    let mut mounts = Vec::new();
+    for view in service.get("volumes").items() {
+        mounts.push(mount(project, &view)?);
+    }
+    for view in service.get("tmpfs").items() {
+        let made = view.read(tmpfs)?;
+        mounts.extend(made);
+    }
+    Ok(mounts)
+}
+
+fn mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
+    let kind = view.get("type").read(|word| match word {
+        "bind" => Ok(MountType::Bind),
+        "volume" => Ok(MountType::Volume),
+        "tmpfs" => Ok(MountType::Tmpfs),
+        "npipe" => Err("npipe is for containers on Windows".to_owned()),
+        "cluster" => Err("cluster volumes are not in this version".to_owned()),
+        "image" => Err("mounts of images are not for services; use a volume or a config".into()),
+        _ => Err(format!("{word:?} is none of bind, volume and tmpfs")),
+    })?;
+    let kind = kind.unwrap_or(MountType::Volume);
+    let mut mount = Mount {
+        r#type: kind.into(),
+        source: view.get("source").text(),
+        target: view.get("target").text(),
+        read_only: view.get("read_only").flag(),
+        consistency: view.get("consistency").text(),
+        ..Mount::default()
+    };
+    if mount.target.is_empty() {
+        return Err(view.wrong("target is missing"));
+    }
+    let part = match kind {
+        MountType::Bind => "bind",
+        MountType::Volume => "volume",
+        MountType::Tmpfs => "tmpfs",
+    };
+    let others = ["bind", "volume", "tmpfs"]
+        .into_iter()
+        .filter(|p| *p != part);
+    for other in others {
+        let options = view.get(other);
+        // Ignores `selinux`, which the short form sets for a named volume as well: `data:/data:z`.
+        let meant = options.entries().any(|(key, _)| key != "selinux");
+        if meant {
+            return Err(options.wrong(format!("goes with type: {other} only")));
+        }
+    }
+    let options = view.get(part);
+    match kind {
+        MountType::Bind => bind(&mut mount, &options)?,
+        MountType::Tmpfs => {
+            let size = options.get("size").read(parse::size)?;
+            mount.tmpfs_size_bytes = size.unwrap_or_default();
+            mount.tmpfs_mode = octal(&options.get("mode"))?;
+            mount.tmpfs_options = options.get("options").texts().join(",");
+        }
+        MountType::Volume => {
+            mount.volume_no_copy = options.get("nocopy").flag();
+            mount.volume_subpath = options.get("subpath").text();
+            mount.volume_labels = options.get("labels").pairs().into_iter().collect();
+            if !mount.source.is_empty() {
+                named(project, &mut mount, view)?;
+            }
+        }
+    }
+    Ok(mount)
+}
+
+fn octal(view: &View<'_>) -> Result<u32> {
+    let mode = view.read(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))?;
+    Ok(mode.unwrap_or_default())
+}
+
+fn bind(mount: &mut Mount, options: &View<'_>) -> Result<()> {
+    mount.propagation = options.get("propagation").text();
+    mount.create_mountpoint = options.get("create_host_path").flag();
+    match options.get("recursive").word() {
+        None | Some("enabled") => {}
+        Some("disabled") => mount.non_recursive = true,
+        Some("writable") => mount.read_only_non_recursive = true,
+        Some("readonly") => mount.read_only_force_recursive = true,
+        Some(word) => {
+            return Err(options.get("recursive").wrong(format!(
+                "{word:?} is none of enabled, disabled, writable and readonly"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Fills in a named volume from the file's `volumes` section.
+fn named(project: &Project<'_>, mount: &mut Mount, view: &View<'_>) -> Result<()> {
+    let key = mount.source.clone();
+    let volumes = project.volumes.node();
+    if volumes.and_then(|volumes| volumes.get(&key)).is_none() {
+        let known: Vec<&str> = project.volumes.entries().map(|(name, _)| name).collect();
+        let message = suggest::unknown("volume", &key, &known);
+        return Err(view
+            .wrong(message)
+            .hint(format!("name it below volumes: {key}:")));
+    }
+    let volume = project.volumes.get(&key);
+    mount.source = project.full_name(&key, &volume);
+    let kind = volume.get("x-skep").get("kind").read(parse::volume_kind)?;
+    mount.set_volume_kind(kind.unwrap_or_default());
+    if is_external(&volume) {
+        return Ok(());
+    }
+    mount.volume_driver = volume.get("driver").text();
+    mount.volume_options = volume.get("driver_opts").pairs().into_iter().collect();
+    mount.volume_labels.extend(volume.get("labels").pairs());
+    let label = (NAMESPACE.to_owned(), project.name.to_owned());
+    mount.volume_labels.extend([label]);
+    Ok(())
+}
+
+/// Parses a tmpfs mount such as `/run:size=64m,mode=1777,noexec`.
+fn tmpfs(text: &str) -> Result<Mount, String> {
+    let (target, options) = text.split_once(':').unwrap_or((text, ""));
+    let mut mount = Mount {
+        r#type: MountType::Tmpfs.into(),
+        target: target.to_owned(),
+        ..Mount::default()
+    };
+    let mut others = Vec::new();
+    for option in options.split(',').filter(|o| !o.is_empty()) {
+        match option.split_once('=') {
+            Some(("size", size)) => mount.tmpfs_size_bytes = parse::size(size)?,
+            Some(("mode", mode)) => {
+                mount.tmpfs_mode = u32::from_str_radix(mode, 8).map_err(|_| {
+                    format!("mode: expected an octal mode such as 1777, not {mode}")
+                })?;
+            }
+            _ => others.push(option),
+        }
+    }
+    mount.tmpfs_options = others.join(",");
+    Ok(mount)
+}

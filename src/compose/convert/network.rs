@@ -1,0 +1,165 @@
+//! Networks of a stack, and the services' attachments to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_proto::suggest;
+use skep_proto::Result;
+use skep_proto::v1::{NetworkAttachment, NetworkSpec, Subnet};
+
+use super::{NAMESPACE, is_external};
+use crate::parse;
+use crate::view::View;
+
+/// Network of services that name none.
+const DEFAULT: &str = "default";
+/// Predefined networks of every engine.
+pub const OF_THE_ENGINE: [&str; 3] = ["host", "bridge", "none"];
+
+/// The file's networks, by their keys in the file.
+#[derive(Debug, Default)]
+pub struct Networks {
+    /// Names in the swarm by key; always includes the default network.
+    names: BTreeMap<String, String>,
+    /// Networks that the stack creates.
+    own: BTreeMap<String, NetworkSpec>,
+}
+
+impl Networks {
+    /// Reads the `networks` section. `full_name` returns an entry's name in the swarm.
+    pub fn read(
+        stack: &str,
+        section: &View<'_>,
+        full_name: impl Fn(&str, &View<'_>) -> String,
+    ) -> Result<Self> {
+        let mut networks = Self::default();
+        let nothing = View::of(None, "networks.default");
+        let is_said = section.entries().any(|(key, _)| key == DEFAULT);
+        let implied = (!is_said).then_some((DEFAULT, nothing));
+        for (key, view) in section.entries().chain(implied) {
+            let name = full_name(key, &view);
+            if let Some(spec) = made(stack, &name, &view)? {
+                networks.own.insert(key.to_owned(), spec);
+            }
+            networks.names.insert(key.to_owned(), name);
+        }
+        Ok(networks)
+    }
+
+    /// Returns the keys of a service's networks, each with its attachment options.
+    fn keys<'a>(service: &View<'a>) -> Vec<(&'a str, View<'a>)> {
+        let said: Vec<_> = service.get("networks").entries().collect();
+        match said.is_empty() {
+            true => vec![(DEFAULT, View::of(None, ""))],
+            false => said,
+        }
+    }
+
+    /// Returns the network attachments of a service's tasks. On each network they have the
+    /// service's short name as an alias.
+    pub fn of_service(&self, name: &str, service: &View<'_>) -> Result<Vec<NetworkAttachment>> {
+        if let Some(mode) = own_mode(service) {
+            return Ok(vec![NetworkAttachment {
+                network: mode.to_owned(),
+                ..NetworkAttachment::default()
+            }]);
+        }
+        let mut attachments = Vec::new();
+        for (key, view) in Self::keys(service) {
+            let Some(network) = self.names.get(key) else {
+                let known: Vec<&str> = self.names.keys().map(String::as_str).collect();
+                let networks = service.get("networks");
+                return Err(networks.wrong(suggest::unknown("network", key, &known)));
+            };
+            let is_the_engines = OF_THE_ENGINE.contains(&network.as_str());
+            let mut aliases = view.get("aliases").texts();
+            if !aliases.iter().any(|alias| alias == name) && !is_the_engines {
+                aliases.push(name.to_owned());
+            }
+            let chosen = view.get("x-skep");
+            let of_tasks = chosen.get("ip").items();
+            let mut addrs = Vec::new();
+            for place in std::iter::once(view.get("ipv4_address")).chain(of_tasks) {
+                addrs.extend(place.read(parse::addresses)?.unwrap_or_default());
+            }
+            attachments.push(NetworkAttachment {
+                network: network.clone(),
+                aliases,
+                options: view.get("driver_opts").pairs().into_iter().collect(),
+                virtual_addr: chosen.get("vip").text(),
+                addrs,
+            });
+        }
+        Ok(attachments)
+    }
+
+    /// Returns the networks that these services use: specs of those to create, and names of
+    /// external ones.
+    pub fn needed<'a>(
+        self,
+        services: impl Iterator<Item = View<'a>>,
+    ) -> (Vec<NetworkSpec>, Vec<String>) {
+        let mut used = BTreeSet::new();
+        for service in services.filter(|service| own_mode(service).is_none()) {
+            used.extend(Self::keys(&service).into_iter().map(|(key, _)| key));
+        }
+        let Self { names, mut own } = self;
+        own.retain(|key, _| used.contains(key.as_str()));
+        let external = names.into_iter().filter(|(key, name)| {
+            used.contains(key.as_str())
+                && !own.contains_key(key)
+                && !OF_THE_ENGINE.contains(&name.as_str())
+        });
+        let external = external.map(|(_, name)| name).collect();
+        (own.into_values().collect(), external)
+    }
+}
+
+/// Returns the engine's network that `network_mode` selects, if any.
+fn own_mode<'a>(service: &View<'a>) -> Option<&'a str> {
+    let mode = service.get("network_mode").word()?;
+    OF_THE_ENGINE.contains(&mode).then_some(mode)
+}
+
+/// Converts an entry of the `networks` section; `None` if it is external.
+fn made(stack: &str, name: &str, view: &View<'_>) -> Result<Option<NetworkSpec>> {
+    if is_external(view) {
+        let more = [
+            "driver",
+            "driver_opts",
+            "internal",
+            "attachable",
+            "ipam",
+            "labels",
+        ];
+        if let Some(key) = more.into_iter().find(|key| view.get(key).is_there()) {
+            let message = "is given for something external, which is made elsewhere";
+            return Err(view.get(key).wrong(message));
+        }
+        return Ok(None);
+    }
+    let ipam = view.get("ipam");
+    let driver = ipam.get("driver");
+    if !["", "default"].contains(&driver.text().as_str()) {
+        return Err(driver.wrong("the managers give the addresses themselves: leave it out"));
+    }
+    let subnets = ipam.get("config").items().map(|config| Subnet {
+        subnet: config.get("subnet").text(),
+        gateway: config.get("gateway").text(),
+        range: config.get("ip_range").text(),
+        reserved: config.get("aux_addresses").pairs().into_iter().collect(),
+        ..Subnet::default()
+    });
+    let mut labels: BTreeMap<_, _> = view.get("labels").pairs().into_iter().collect();
+    labels.insert(NAMESPACE.to_owned(), stack.to_owned());
+    Ok(Some(NetworkSpec {
+        name: name.to_owned(),
+        labels,
+        driver: view.get("driver").text(),
+        options: view.get("driver_opts").pairs().into_iter().collect(),
+        internal: view.get("internal").flag(),
+        attachable: view.get("attachable").flag(),
+        ingress: false,
+        ipv6: view.get("enable_ipv6").flag(),
+        subnets: subnets.collect(),
+    }))
+}

@@ -1,0 +1,84 @@
+//! Dependencies between services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_proto::Result;
+use skep_proto::v1::{Condition, Dependency};
+
+use crate::view::View;
+
+/// Compose's names of the dependency conditions.
+const CONDITIONS: [(&str, Condition); 3] = [
+    ("service_started", Condition::Started),
+    ("service_healthy", Condition::Healthy),
+    ("service_completed_successfully", Condition::Completed),
+];
+
+/// Converts the dependencies of a service.
+pub fn dependencies(stack: &str, view: &View<'_>) -> Result<Vec<Dependency>> {
+    let mut found = Vec::new();
+    for (name, entry) in view.entries() {
+        let condition = entry.get("condition").read(|word| {
+            let found = CONDITIONS.iter().find(|(w, _)| *w == word);
+            found.map(|(_, c)| *c).ok_or_else(|| {
+                let words: Vec<&str> = CONDITIONS.iter().map(|(w, _)| *w).collect();
+                format!("{word:?} is none of {}", words.join(", "))
+            })
+        })?;
+        found.push(Dependency {
+            service: format!("{stack}_{name}"),
+            condition: condition.unwrap_or_default().into(),
+            timeout_ns: 0,
+        });
+    }
+    Ok(found)
+}
+
+/// Returns the services' names in dependency order (topological sort). Those in `owners` run in the
+/// tasks of another service, which waits for what they wait for: only that one is returned.
+pub fn order(services: &View<'_>, owners: &BTreeMap<String, String>) -> Result<Vec<String>> {
+    fn task<'a>(owners: &'a BTreeMap<String, String>, name: &'a str) -> &'a str {
+        owners.get(name).map_or(name, String::as_str)
+    }
+    let mut waits: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (name, service) in services.entries() {
+        let own = task(owners, name);
+        let others = service.get("depends_on").entries().map(|(other, _)| other);
+        let others = others.filter(|other| *other == name || task(owners, other) != own);
+        let others = others.map(|other| task(owners, other));
+        waits.entry(own).or_default().extend(others);
+    }
+    let mut order = Vec::new();
+    while !waits.is_empty() {
+        let ready: Vec<&str> = waits
+            .iter()
+            .filter(|(_, others)| others.iter().all(|o| !waits.contains_key(o)))
+            .map(|(name, _)| *name)
+            .collect();
+        if ready.is_empty() {
+            let names: Vec<&str> = waits.keys().copied().collect();
+            let mut places = names
+                .iter()
+                .map(|name| services.get(name).get("depends_on"));
+            let place = places
+                .find(View::is_there)
+                .unwrap_or_else(|| services.clone());
+            let error = place.wrong(format!(
+                "services wait for each other in a circle, among {}",
+                names.join(", ")
+            ));
+            return Err(match owners.values().any(|owner| waits.contains_key(&**owner)) {
+                true => error.hint(
+                    "a service also waits for what the containers with network_mode: service:NAME in \
+                     its tasks wait for",
+                ),
+                false => error,
+            });
+        }
+        for name in ready {
+            waits.remove(name);
+            order.push(name.to_owned());
+        }
+    }
+    Ok(order)
+}

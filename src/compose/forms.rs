@@ -1,0 +1,379 @@
+//! Expands short forms of values to long ones, one function for each.
+
+use skep_proto::suggest;
+use skep_proto::Result;
+use skep_proto::names::Words;
+use skep_proto::v1::PortConfig;
+
+use super::canonical::ValuePosition;
+use super::tree::{Map, Node, Over, Value};
+use crate::parse;
+
+/// Options that may follow a mount's target.
+const MOUNT_WORDS: &[&str] = &[
+    "ro",
+    "rw",
+    "z",
+    "Z",
+    "nocopy",
+    "consistent",
+    "cached",
+    "delegated",
+];
+const PROPAGATIONS: &[&str] = &[
+    "shared", "slave", "private", "rshared", "rslave", "rprivate",
+];
+
+fn scalar<'a>(node: &'a Node, wanted: &str, place: &ValuePosition<'_>) -> Result<&'a str> {
+    node.scalar()
+        .ok_or_else(|| place.wrong(&node.at, format!("expected {wanted}, not {}", node.kind())))
+}
+
+/// Expands `./other.yaml` to a mapping with the key `path`.
+pub fn include(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    Ok(under(node, "path"))
+}
+
+/// Expands `./web`, the build context, to a mapping with the key `context`.
+pub fn build(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    Ok(under(node, "context"))
+}
+
+/// Expands `web`, a service of the same file, to a mapping with the key `service`.
+pub fn extends(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    Ok(under(node, "service"))
+}
+
+/// Expands `./web.env` to a mapping with the key `path`.
+pub fn env_file(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    Ok(under(node, "path"))
+}
+
+/// Expands the name of a secret or config to a mapping with the key `source`.
+pub fn file_reference(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    Ok(under(node, "source"))
+}
+
+/// Expands `0 3 * * *` to a mapping with the key `cron`.
+pub fn schedule(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    Ok(under(node, "cron"))
+}
+
+/// Expands `0 4 * * *` to a mapping with the key `schedule`.
+pub fn backup(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    Ok(under(node, "schedule"))
+}
+
+fn under(node: &Node, key: &str) -> Node {
+    match node.scalar() {
+        Some(text) => Node::map([(key, Some(Node::text(text, &node.at)))], &node.at),
+        None => node.clone(),
+    }
+}
+
+/// Drops empty strings, which unset variables leave behind.
+pub fn without_empty(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    let mut items = node.as_seq().map_or_else(|| vec![node.clone()], Vec::from);
+    items.retain(|item| item.scalar() != Some(""));
+    Ok(Node::new(Value::Seq(items), &node.at))
+}
+
+/// Parses permission bits. `0440` and `"0440"` are octal; `288` is decimal, as YAML reads it.
+pub fn mode(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    let text = scalar(node, "an octal mode such as 0440", place)?;
+    if place.unfilled && text.contains('$') {
+        return Ok(node.clone());
+    }
+    let is_decimal = matches!(node.value, Value::Plain(_)) && !text.starts_with('0');
+    let bits = match is_decimal {
+        true => text.parse::<u32>().ok(),
+        false => {
+            let digits = text.strip_prefix("0o").unwrap_or(text);
+            u32::from_str_radix(digits, 8).ok()
+        }
+    };
+    match bits.filter(|bits| *bits <= 0o7777) {
+        Some(bits) => Ok(Node::text(format!("{bits:04o}"), &node.at)),
+        None => Err(place.wrong(
+            &node.at,
+            format!("expected an octal mode such as 0440, not {text}"),
+        )),
+    }
+}
+
+/// Expands the list `[db]` to a mapping in which `db` has the condition `service_started`.
+pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    let mut long = Map::new();
+    match &node.value {
+        Value::Seq(items) => {
+            for item in items {
+                let name = scalar(item, "the name of a service", place)?;
+                let entry = Node::map(
+                    [
+                        ("condition", Some(Node::text("service_started", &item.at))),
+                        ("required", Some(Node::plain(true, &item.at))),
+                    ],
+                    &item.at,
+                );
+                long.insert(name.to_owned(), entry);
+            }
+        }
+        // Its defaults are filled in after merging, so that they override nothing.
+        Value::Map(_) => return Ok(node.clone()),
+        _ => {
+            let message = format!(
+                "expected a list or mapping of services, not {}",
+                node.kind()
+            );
+            return Err(place.wrong(&node.at, message));
+        }
+    }
+    Ok(Node::new(Value::Map(long), &node.at))
+}
+
+/// Normalizes a mapping, or items with `=` or `:` as separator, to `host=ip` items.
+pub fn extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    let mut long = Vec::new();
+    match &node.value {
+        Value::Map(entries) => {
+            for (host, entry) in entries {
+                if entry.over != Over::Merge {
+                    // Removes the host's addresses from the overridden list.
+                    let mut reset = Node::text(host.as_str(), &entry.at);
+                    reset.over = Over::Remove;
+                    long.push(reset);
+                }
+                if entry.over == Over::Remove {
+                    continue;
+                }
+                let ips: Vec<&Node> = match entry.as_seq() {
+                    Some(ips) => ips.iter().collect(),
+                    None => vec![entry],
+                };
+                for ip in ips {
+                    let ip_text = scalar(ip, "an address", &place.key(host))?;
+                    long.push(host_entry(host, ip_text, ip));
+                }
+            }
+        }
+        Value::Seq(items) => {
+            for (i, item) in items.iter().enumerate() {
+                let text = scalar(item, "host=ip", &place.item(i))?;
+                let parts = text.split_once('=').or_else(|| text.split_once(':'));
+                long.push(
+                    parts.map_or_else(|| item.clone(), |(host, ip)| host_entry(host, ip, item)),
+                );
+            }
+        }
+        _ => return Err(place.wrong(&node.at, "expected a mapping, or a list of host=ip")),
+    }
+    Ok(Node::new(Value::Seq(long), &node.at))
+}
+
+fn host_entry(host: &str, ip: &str, written: &Node) -> Node {
+    let ip = ip.trim_start_matches('[').trim_end_matches(']');
+    Node::text(format!("{host}={ip}"), &written.at)
+}
+
+/// Expands `all` to a reservation of all GPUs of the node.
+pub fn gpus(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+    let Some(count) = node.scalar() else {
+        return Ok(node.clone());
+    };
+    let gpu = Node::map([("count", Some(Node::text(count, &node.at)))], &node.at);
+    Ok(Node::new(Value::Seq(vec![gpu]), &node.at))
+}
+
+/// Makes the path of a seccomp profile absolute.
+pub fn security_opt(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    let text = scalar(node, "an option such as no-new-privileges", place)?;
+    let text = match text.split_once(['=', ':']) {
+        Some(("seccomp", file)) if !["", "default", "builtin", "unconfined"].contains(&file) => {
+            format!("seccomp={}", place.absolute(file))
+        }
+        _ => text.to_owned(),
+    };
+    Ok(Node::text(text, &node.at))
+}
+
+/// Expands a range such as `8080-8081:80-81/udp` to one entry per port.
+pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    let Some(items) = node.as_seq() else {
+        return Ok(node.clone());
+    };
+    let mut long = Vec::new();
+    for (i, item) in items.iter().enumerate() {
+        let place = place.item(i);
+        let text = match (&item.value, item.scalar()) {
+            (Value::Map(entries), _) => {
+                let mut entries = entries.clone();
+                for (key, default) in [("protocol", "tcp"), ("mode", "ingress")] {
+                    let text = || Node::text(default, &item.at);
+                    entries.entry(key.into()).or_insert_with(text);
+                }
+                if !entries.contains_key("target") {
+                    return Err(place.wrong(&item.at, "target is missing"));
+                }
+                let published = item.get_text("published").unwrap_or_default();
+                match parse::port(published) {
+                    Ok(range) if published.contains('-') => {
+                        for port in range {
+                            let published = Node::text(port.target_port.to_string(), &item.at);
+                            entries.insert("published".into(), published);
+                            long.push(Node::new(Value::Map(entries.clone()), &item.at));
+                        }
+                    }
+                    _ => long.push(Node::new(Value::Map(entries), &item.at)),
+                }
+                continue;
+            }
+            (_, Some(text)) => text,
+            _ => return Err(place.wrong(&item.at, "expected a port such as 8080:80")),
+        };
+        if place.unfilled && text.contains('$') {
+            return Err(place.wrong(
+                &item.at,
+                "the short form of a port cannot hold variables that are not filled in",
+            ));
+        }
+        let written = parse::address_of(text);
+        for port in short_port(text).map_err(|e| place.wrong(&item.at, e))? {
+            let address = [written, &port.bind].into_iter().find(|ip| !ip.is_empty());
+            let published = (port.published_port > 0)
+                .then(|| Node::text(port.published_port.to_string(), &item.at));
+            long.push(Node::map(
+                [
+                    ("target", Some(Node::plain(port.target_port, &item.at))),
+                    ("published", published),
+                    ("host_ip", address.map(|ip| Node::text(ip, &item.at))),
+                    (
+                        "protocol",
+                        Some(Node::text(port.protocol().word(), &item.at)),
+                    ),
+                    ("mode", Some(Node::text(port.mode().word(), &item.at))),
+                ],
+                &item.at,
+            ));
+        }
+    }
+    Ok(Node::new(Value::Seq(long), &node.at))
+}
+
+/// Parses a port as `--publish` does, and also `0:80`, `80:80/` and `8000-8002:80`, which publishes
+/// every port of the range, as Docker Swarm does.
+fn short_port(text: &str) -> parse::Parsed<Vec<PortConfig>> {
+    let text = text.strip_suffix('/').unwrap_or(text);
+    let Some((front, target)) = text.rsplit_once(':').filter(|_| !text.contains('=')) else {
+        return parse::port(text);
+    };
+    let (address, published) = front.rsplit_once(':').unwrap_or(("", front));
+    if published == "0" {
+        return parse::port(&format!("{address}::{target}"));
+    }
+    if !published.contains('-') || target.contains('-') {
+        return parse::port(text);
+    }
+    let mut ports = Vec::new();
+    for one in parse::port(published)? {
+        ports.extend(parse::port(&format!(
+            "{address}:{}:{target}",
+            one.target_port
+        ))?);
+    }
+    Ok(ports)
+}
+
+/// Parses a mount such as `data:/data:ro`, `./conf:/etc/app` or `/cache`.
+pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    let at = &node.at;
+    let Some(text) = node.scalar() else {
+        let mut node = node.clone();
+        let Value::Map(entries) = &mut node.value else {
+            return Err(place.wrong(at, "expected a mount such as data:/data"));
+        };
+        let kind = match entries.get("type").and_then(Node::scalar) {
+            Some(kind) => kind.to_owned(),
+            None => "volume".to_owned(),
+        };
+        entries.insert("type".into(), Node::text(kind.as_str(), at));
+        if kind == "bind"
+            && let Some(source) = entries.get_mut("source")
+            && let Some(text) = source.scalar()
+        {
+            source.value = Value::Text(place.absolute(text));
+        }
+        return Ok(node);
+    };
+    let parts: Vec<&str> = text.split(':').collect();
+    let (source, target, words) = match parts.as_slice() {
+        [target] => (None, *target, ""),
+        [source, target] => (Some(*source), *target, ""),
+        [source, target, words] => (Some(*source), *target, *words),
+        _ => return Err(place.wrong(at, format!("{text:?} has too many parts"))),
+    };
+    let is_path = |s: &str| s.starts_with(['/', '.', '~']);
+    let is_bind = source.is_some_and(is_path);
+    let source = source.map(|s| match is_bind {
+        true => place.absolute(s),
+        false => s.to_owned(),
+    });
+    if target.is_empty() || source.as_deref() == Some("") {
+        return Err(place.wrong(at, format!("{text:?}: expected SOURCE:TARGET")));
+    }
+    let (mut read_only, mut consistency) = (None, None);
+    let (mut bind, mut volume) = (Map::new(), Map::new());
+    for word in words.split(',').filter(|w| !w.is_empty()) {
+        let text = || Node::text(word, at);
+        match word {
+            "ro" => read_only = Some(Node::plain(true, at)),
+            "rw" => read_only = None,
+            "z" | "Z" => {
+                bind.insert("selinux".into(), text());
+            }
+            "nocopy" => {
+                volume.insert("nocopy".into(), Node::plain(true, at));
+            }
+            "consistent" | "cached" | "delegated" => consistency = Some(text()),
+            word if PROPAGATIONS.contains(&word) => {
+                bind.insert("propagation".into(), text());
+            }
+            word => {
+                let known = [MOUNT_WORDS, PROPAGATIONS].concat();
+                return Err(place.wrong(at, suggest::unknown("option", word, &known)));
+            }
+        }
+    }
+    let some = |map: Map| (!map.is_empty()).then(|| Node::new(Value::Map(map), at));
+    Ok(Node::map(
+        [
+            (
+                "type",
+                Some(Node::text(if is_bind { "bind" } else { "volume" }, at)),
+            ),
+            ("source", source.map(|s| Node::text(s, at))),
+            ("target", Some(Node::text(target, at))),
+            ("read_only", read_only),
+            ("consistency", consistency),
+            ("bind", some(bind)),
+            ("volume", some(volume)),
+        ],
+        at,
+    ))
+}
+
+/// Parses a device such as `/dev/a:/dev/b:rw`, or a CDI name.
+pub fn device(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+    let Some(text) = node.scalar() else {
+        return Ok(node.clone());
+    };
+    let device = parse::device(text).map_err(|e| place.wrong(&node.at, e))?;
+    let some = |s: String| (!s.is_empty()).then(|| Node::text(s, &node.at));
+    Ok(Node::map(
+        [
+            ("source", some(device.source)),
+            ("target", some(device.target)),
+            ("permissions", some(device.permissions)),
+        ],
+        &node.at,
+    ))
+}

@@ -1,0 +1,476 @@
+//! Model of the generated stack file, with keys in their customary order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Serialize, Serializer};
+use skep_proto::{Error, Result};
+
+/// Text with escaped dollar signs, so that it is not interpolated.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Text(String);
+
+impl Text {
+    /// Returns a reference to a variable, which the user sets on deploy. The name is adapted, since
+    /// variables begin with a letter or `_`, and keys of manifests may not.
+    pub fn variable(name: &str) -> Self {
+        let word = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+        let name: String = name.chars().map(word).collect();
+        let begins = name.starts_with(|c: char| !c.is_ascii_digit());
+        let before = if begins { "" } else { "_" };
+        Self(format!("${{{before}{}}}", name.to_ascii_uppercase()))
+    }
+
+    /// Escapes a value of a container's environment, where `{{` would begin a template.
+    pub fn of_environment(text: &str) -> Self {
+        Self::from(text.replace("{{", "{{\"{{\"}}"))
+    }
+
+    /// Returns the escaped text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Concatenates two texts.
+    pub fn followed_by(mut self, other: &Self) -> Self {
+        self.0.push_str(&other.0);
+        self
+    }
+}
+
+impl<T: AsRef<str>> From<T> for Text {
+    fn from(text: T) -> Self {
+        Self(text.as_ref().replace('$', "$$"))
+    }
+}
+
+impl Serialize for Text {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0)
+    }
+}
+
+/// Whether the value is its type's default, which is not written.
+fn unset<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Writes a count. Numbers of stack files are signed.
+fn count<S: Serializer>(number: &Option<u64>, to: S) -> std::result::Result<S::Ok, S::Error> {
+    let number = number.map(|n| i64::try_from(n).unwrap_or(i64::MAX));
+    number.serialize(to)
+}
+
+/// Writes each port once.
+fn each_once<S: Serializer>(ports: &[Port], to: S) -> std::result::Result<S::Ok, S::Error> {
+    let mut known = BTreeSet::new();
+    let ports: Vec<&Port> = ports.iter().filter(|port| known.insert(*port)).collect();
+    ports.serialize(to)
+}
+
+/// Entry of a volume's labels that is written as `x-skep.kind`. [`Volume`] is public, so it cannot get a
+/// further field.
+pub const VOLUME_KIND: &str = "x-skep.kind";
+
+/// Writes volumes, each with its [`VOLUME_KIND`].
+fn with_kinds<S: Serializer>(
+    volumes: &BTreeMap<String, Volume>,
+    to: S,
+) -> std::result::Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    #[serde(untagged)]
+    enum Entry {
+        Plain(Volume),
+        Declared {
+            #[serde(flatten)]
+            volume: Volume,
+            #[serde(rename = "x-skep")]
+            skep: BTreeMap<&'static str, Text>,
+        },
+    }
+    to.collect_map(volumes.iter().map(|(key, volume)| {
+        let mut volume = volume.clone();
+        let entry = match volume.labels.remove(VOLUME_KIND) {
+            None => Entry::Plain(volume),
+            Some(kind) => Entry::Declared {
+                volume,
+                skep: [("kind", kind)].into(),
+            },
+        };
+        (key, entry)
+    }))
+}
+
+/// Defines structs of the file whose unset fields are not written.
+macro_rules! section {
+    ($(#[$meta:meta])* $name:ident { $($(#[$field_meta:meta])* $field:ident: $kind:ty,)* }) => {
+        $(#[$meta])*
+        #[derive(Debug, Clone, Default, PartialEq, Serialize)]
+        pub struct $name {
+            $($(#[$field_meta])* #[serde(skip_serializing_if = "unset")] pub $field: $kind,)*
+        }
+    };
+}
+
+section! {
+    /// Generated stack file.
+    File {
+        name: String,
+        services: BTreeMap<String, Service>,
+        networks: BTreeMap<String, Network>,
+        #[serde(serialize_with = "with_kinds")]
+        volumes: BTreeMap<String, Volume>,
+        configs: BTreeMap<String, Content>,
+        secrets: BTreeMap<String, Content>,
+    }
+}
+
+section! {
+    /// Entry of `services`.
+    Service {
+        image: Text,
+        entrypoint: Vec<Text>,
+        command: Vec<Text>,
+        environment: BTreeMap<String, Text>,
+        working_dir: Text,
+        user: Text,
+        group_add: Vec<Text>,
+        hostname: Text,
+        tty: bool,
+        stdin_open: bool,
+        init: bool,
+        #[serde(serialize_with = "each_once")]
+        ports: Vec<Port>,
+        network_mode: String,
+        networks: BTreeMap<String, Attachment>,
+        extra_hosts: Vec<Text>,
+        dns: Vec<Text>,
+        dns_search: Vec<Text>,
+        dns_opt: Vec<Text>,
+        volumes: Vec<Mount>,
+        devices: Vec<Text>,
+        configs: Vec<Reference>,
+        secrets: Vec<Reference>,
+        depends_on: BTreeMap<String, Dependency>,
+        healthcheck: Option<Check>,
+        read_only: bool,
+        privileged: bool,
+        cap_add: Vec<Text>,
+        cap_drop: Vec<Text>,
+        security_opt: Vec<Text>,
+        sysctls: BTreeMap<String, Text>,
+        ulimits: BTreeMap<String, i64>,
+        shm_size: Text,
+        pids_limit: Option<i64>,
+        stop_signal: Text,
+        stop_grace_period: Text,
+        logging: Option<Logging>,
+        labels: BTreeMap<String, Text>,
+        deploy: Deploy,
+        #[serde(rename = "x-skep")]
+        skep: Skep,
+    }
+}
+
+section! {
+    /// Published port of a service.
+    #[derive(Eq, PartialOrd, Ord)]
+    Port {
+        target: u16,
+        published: String,
+        host_ip: Text,
+        protocol: Text,
+        mode: String,
+    }
+}
+
+section! {
+    /// Network attachment of a service.
+    Attachment { aliases: Vec<Text>, }
+}
+
+section! {
+    /// Entry of the top-level `networks`.
+    Network { name: Text, external: bool, }
+}
+
+section! {
+    /// Mount of a service, under `volumes`.
+    Mount {
+        r#type: String,
+        source: Text,
+        target: Text,
+        read_only: bool,
+        bind: MountBind,
+        volume: MountVolume,
+        tmpfs: MountTmpfs,
+    }
+}
+
+section! {
+    /// Options of a bind mount.
+    MountBind { propagation: String, create_host_path: bool, }
+}
+
+section! {
+    /// Options of a volume mount.
+    MountVolume { subpath: Text, nocopy: bool, }
+}
+
+section! {
+    /// Options of a tmpfs mount.
+    MountTmpfs { size: String, }
+}
+
+section! {
+    /// Reference of a service to a secret or config.
+    Reference {
+        source: String,
+        target: Text,
+        uid: Text,
+        gid: Text,
+        mode: String,
+    }
+}
+
+section! {
+    /// Dependency on another service.
+    Dependency { condition: String, }
+}
+
+section! {
+    /// Health check of a service's containers.
+    Check {
+        test: Vec<Text>,
+        interval: String,
+        timeout: String,
+        retries: i64,
+        start_period: String,
+    }
+}
+
+section! {
+    /// Logging driver of a service's containers.
+    Logging { driver: Text, options: BTreeMap<String, Text>, }
+}
+
+section! {
+    /// Replicas, placement, resources and update policy.
+    Deploy {
+        mode: String,
+        #[serde(serialize_with = "count")]
+        replicas: Option<u64>,
+        endpoint_mode: String,
+        labels: BTreeMap<String, Text>,
+        update_config: Option<Rollout>,
+        restart_policy: Option<Restart>,
+        placement: Placement,
+        resources: Resources,
+    }
+}
+
+section! {
+    /// Policy of updates or rollbacks.
+    Rollout {
+        #[serde(serialize_with = "count")]
+        parallelism: Option<u64>,
+        delay: String,
+        monitor: String,
+        failure_action: String,
+        order: String,
+    }
+}
+
+section! {
+    /// Restart policy of a service's tasks.
+    Restart {
+        condition: String,
+        delay: String,
+        #[serde(serialize_with = "count")]
+        max_attempts: Option<u64>,
+        window: String,
+    }
+}
+
+section! {
+    /// Placement of tasks.
+    Placement {
+        constraints: Vec<Text>,
+        preferences: Vec<Preference>,
+        #[serde(serialize_with = "count")]
+        max_replicas_per_node: Option<u64>,
+    }
+}
+
+section! {
+    /// Node label over whose values tasks are spread.
+    Preference { spread: Text, }
+}
+
+section! {
+    /// Limits and reservations of a task.
+    Resources { limits: Amounts, reservations: Amounts, }
+}
+
+section! {
+    /// Amounts of a limit or a reservation.
+    Amounts {
+        cpus: String,
+        memory: String,
+        pids: Option<i64>,
+        devices: Vec<Gpus>,
+    }
+}
+
+section! {
+    /// GPU reservation.
+    Gpus { capabilities: Vec<String>, count: String, }
+}
+
+section! {
+    /// `x-skep`: settings that compose has no key for.
+    Skep {
+        schedule: Option<Schedule>,
+        #[serde(serialize_with = "count")]
+        max_concurrent: Option<u64>,
+        #[serde(serialize_with = "count")]
+        max_unavailable: Option<u64>,
+        drain_period: String,
+        progress_deadline: String,
+        #[serde(serialize_with = "count")]
+        canary: Option<u64>,
+        auto_promote: bool,
+        priority: Option<i64>,
+        virtual_ports: Vec<Text>,
+        anti_affinity: Vec<Text>,
+        scale: Option<Scale>,
+        role: String,
+        container: Text,
+    }
+}
+
+section! {
+    /// Scaling of a service by load.
+    Scale {
+        #[serde(serialize_with = "count")]
+        min: Option<u64>,
+        #[serde(serialize_with = "count")]
+        max: Option<u64>,
+        cpu: String,
+        memory: String,
+        window: String,
+    }
+}
+
+section! {
+    /// Schedule of a job.
+    Schedule {
+        cron: Text,
+        timezone: Text,
+        concurrency: String,
+        missed: String,
+        #[serde(serialize_with = "count")]
+        history_limit: Option<u64>,
+        suspended: bool,
+    }
+}
+
+section! {
+    /// Entry of the top-level `volumes`.
+    Volume {
+        name: Text,
+        driver: Text,
+        driver_opts: BTreeMap<String, Text>,
+        labels: BTreeMap<String, Text>,
+        external: bool,
+    }
+}
+
+section! {
+    /// Content of a secret or config.
+    Content { content: Text, external: bool, }
+}
+
+impl Restart {
+    /// Restarts a failed task at most `most` times. For 0 the condition is `none`, because
+    /// `max_attempts: 0` means no limit.
+    pub fn after_failures(most: u64) -> Self {
+        let (condition, max_attempts) = match most {
+            0 => ("none", None),
+            most => ("on-failure", Some(most)),
+        };
+        Self {
+            condition: condition.into(),
+            max_attempts,
+            ..Self::default()
+        }
+    }
+}
+
+impl File {
+    /// Prints the file as YAML.
+    pub fn print(&self) -> Result<String> {
+        serde_saphyr::to_string(self)
+            .map_err(|e| Error::internal(format!("cannot write YAML: {e}")))
+    }
+
+    /// Adds a config or secret and returns its key; equal content of the same name is stored once.
+    pub fn keep(
+        contents: &mut BTreeMap<String, Content>,
+        name: &str,
+        data: Option<&str>,
+    ) -> String {
+        let content = match data {
+            Some(data) => Content {
+                content: data.into(),
+                external: false,
+            },
+            None => Content {
+                external: true,
+                ..Content::default()
+            },
+        };
+        let wanted = super::units::name(name);
+        if contents.get(&wanted) == Some(&content) {
+            return wanted;
+        }
+        let free = super::units::free_name(contents, name);
+        contents.insert(free.clone(), content);
+        free
+    }
+}
+
+impl Service {
+    /// Publishes a port; `published` 0 selects a free port. One that is published twice is written once.
+    pub fn publish(&mut self, target: u16, published: u16, protocol: &str, mode: &str) {
+        self.publish_at("", target, published, protocol, mode);
+    }
+
+    /// Publishes a port on one address of its node.
+    pub fn publish_at(
+        &mut self,
+        address: &str,
+        target: u16,
+        published: u16,
+        protocol: &str,
+        mode: &str,
+    ) {
+        let protocol = protocol.to_ascii_lowercase();
+        let port = Port {
+            target,
+            published: match published {
+                0 => String::new(),
+                number => number.to_string(),
+            },
+            host_ip: address.into(),
+            protocol: match protocol.as_str() {
+                "" | "tcp" => Text::default(),
+                other => other.into(),
+            },
+            mode: mode.to_owned(),
+        };
+        // 0 is not a valid port.
+        if target > 0 {
+            self.ports.push(port);
+        }
+    }
+}

@@ -1,0 +1,474 @@
+//! Import of Marathon apps: each becomes a service, named after its path.
+
+mod types;
+
+use std::collections::BTreeMap;
+
+use skep_proto::{Error, Result};
+
+use super::field_use::Field;
+use super::file::{
+    self, Check, Dependency, File, Gpus, Mount, Preference, Restart, Rollout, Service, Text,
+};
+use super::read::{self, Word};
+use super::remarks::Remarks;
+use super::{Imported, probe, units};
+pub use types::UNSUPPORTED_KEYS;
+use types::{App, Port, Strategy, Value};
+
+/// Maximum nesting depth of groups.
+const DEPTH_MAX: usize = 32;
+/// First port number that is assigned to ports without one.
+const FREE_PORT: u16 = 20_000;
+
+#[derive(Default)]
+struct Import {
+    file: File,
+    remarks: Remarks,
+    objects: read::Objects,
+    /// Service names by app path.
+    names: BTreeMap<String, String>,
+    waits: Vec<(String, Vec<String>)>,
+}
+
+/// Converts an app, a list or a group of apps to a stack.
+pub fn import(text: &str) -> Result<Imported> {
+    let mut import = Import::default();
+    for document in read::documents(text)? {
+        let apps = match document {
+            serde_json::Value::Array(apps) => apps,
+            app => vec![app],
+        };
+        for app in apps {
+            let id = app.get("id").and_then(|id| id.as_str()).unwrap_or("/");
+            let who = format!("app {id}");
+            let app: Field<App> = import.objects.read(&app, &who)?;
+            import.app("/", &app, 0)?;
+        }
+    }
+    import.dependencies();
+    import.objects.tell(UNSUPPORTED_KEYS, &mut import.remarks);
+    Ok(Imported {
+        file: import.file,
+        remarks: import.remarks,
+    })
+}
+
+/// Resolves an app's path relative to its group.
+fn absolute(group: &str, id: &str) -> String {
+    let mut parts: Vec<&str> = match id.starts_with('/') {
+        true => Vec::new(),
+        false => group.split('/').collect(),
+    };
+    for part in id.split('/') {
+        match part {
+            "." => {}
+            ".." => {
+                parts.pop();
+            }
+            part => parts.push(part),
+        }
+    }
+    parts.retain(|part| !part.is_empty());
+    format!("/{}", parts.join("/"))
+}
+
+impl Import {
+    fn app(&mut self, group: &str, app: &Field<App>, depth: usize) -> Result<()> {
+        let id = absolute(group, &app.id);
+        units::check_given("app", &id)?;
+        if depth > DEPTH_MAX {
+            return Err(Error::invalid(id, "groups are nested too deep"));
+        }
+        if !(app.apps.is_empty() && app.groups.is_empty()) {
+            for inner in app.apps.iter().chain(&app.groups) {
+                self.app(&id, inner, depth + 1)?;
+            }
+            if !app.dependencies.is_empty() {
+                let text = "dependencies of a group are left out: depends_on is of services";
+                self.remarks.say(&format!("group {id}"), text);
+            }
+            return Ok(());
+        }
+        let who = format!("app {id}");
+        if app.container.docker.image.is_empty() {
+            app.settle();
+            let text = "is left out: it runs no image; make one of it";
+            self.remarks.say(&who, text);
+            return Ok(());
+        }
+        let service = self.service(&who, app);
+        let name = units::free_name(&self.file.services, &id);
+        self.file.services.insert(name.clone(), service);
+        let waits = app.dependencies.iter().map(|other| absolute(group, other));
+        self.waits.push((name.clone(), waits.collect()));
+        self.names.insert(id, name);
+        Ok(())
+    }
+
+    fn dependencies(&mut self) {
+        for (name, others) in std::mem::take(&mut self.waits) {
+            for other in others {
+                let Some(target) = self.names.get(&other) else {
+                    let text = format!("does not wait for {other}: it is no app of the file");
+                    self.remarks.say(&name, text);
+                    continue;
+                };
+                let condition = "service_started".to_owned();
+                if let Some(service) = self.file.services.get_mut(&name) {
+                    let depends_on = &mut service.depends_on;
+                    depends_on.insert(target.clone(), Dependency { condition });
+                }
+            }
+        }
+    }
+
+    fn service(&mut self, who: &str, app: &App) -> Service {
+        let docker = &app.container.docker;
+        let mut service = Service {
+            image: (&docker.image).into(),
+            user: (&app.user).into(),
+            privileged: *docker.privileged,
+            command: app.args.iter().map(Text::from).collect(),
+            ..Service::default()
+        };
+        if !app.cmd.is_empty() {
+            service.entrypoint = vec!["/bin/sh".into()];
+            service.command = vec!["-c".into(), (&app.cmd).into()];
+        }
+        if let Some(seconds) = *app.task_kill_grace_period_seconds {
+            service.stop_grace_period = units::seconds(seconds).into();
+        }
+        for (name, value) in &app.env {
+            let value = match value {
+                Value::Word(word) => Text::of_environment(word),
+                Value::Secret { secret } => {
+                    let text = Text::variable(name);
+                    let remark = format!(
+                        "the secret {secret} is not in the file: give it as {} when you deploy",
+                        text.as_str()
+                    );
+                    self.remarks.say(who, remark);
+                    text
+                }
+            };
+            if value.as_str().contains(".marathon.") {
+                let text = "variables name apps as NAME.marathon.mesos: here they are called as \
+                            their services";
+                self.remarks.say(who, text);
+            }
+            service.environment.insert(name.clone(), value);
+        }
+        self.deploy(who, app, &mut service);
+        let ports = self.ports(who, app, &mut service);
+        self.health(who, app, &ports, &mut service);
+        self.volumes(who, app, &mut service);
+        for parameter in &docker.parameters {
+            self.parameter(who, &parameter.key, &parameter.value, &mut service);
+        }
+        service
+    }
+
+    fn deploy(&mut self, who: &str, app: &App, service: &mut Service) {
+        let deploy = &mut service.deploy;
+        let instances = app.instances.unwrap_or(1);
+        deploy.replicas = Some(instances);
+        deploy.labels = app
+            .labels
+            .iter()
+            .map(|(k, v)| (k.clone(), v.into()))
+            .collect();
+        deploy.restart_policy = app.backoff_seconds.map(|seconds| Restart {
+            delay: units::seconds(seconds),
+            ..Restart::default()
+        });
+        let strategy = app.upgrade_strategy.clone().unwrap_or_default();
+        deploy.update_config = rollout(&strategy, instances);
+        let kept = &mut deploy.resources;
+        if *app.cpus > 0.0 {
+            kept.reservations.cpus = units::cpus(*app.cpus);
+        }
+        if *app.mem > 0.0 {
+            kept.reservations.memory = units::bytes(*app.mem * 1_048_576.0);
+            kept.limits.memory = kept.reservations.memory.clone();
+        }
+        if *app.gpus > 0 {
+            kept.reservations.devices = vec![Gpus {
+                capabilities: vec!["gpu".into()],
+                count: app.gpus.to_string(),
+            }];
+        }
+        for constraint in &app.constraints {
+            self.constraint(who, constraint, service);
+        }
+    }
+
+    fn constraint(&mut self, who: &str, constraint: &[Word], service: &mut Service) {
+        let words: Vec<&str> = constraint.iter().map(|word| &**word).collect();
+        let placement = &mut service.deploy.placement;
+        let key = |field: &str| match field {
+            "hostname" | "@hostname" => "node.hostname".to_owned(),
+            field => format!("node.labels.{}", field.trim_start_matches('@')),
+        };
+        let is_plain =
+            |value: &str| !value.contains(['*', '(', '[', '|', '+', '?', '\\', '^', '$']);
+        match words.as_slice() {
+            ["hostname" | "@hostname", "UNIQUE", ..] => placement.max_replicas_per_node = Some(1),
+            ["hostname" | "@hostname", "MAX_PER", most] if most.parse::<u64>().is_ok() => {
+                placement.max_replicas_per_node = most.parse().ok();
+            }
+            // The scheduler spreads tasks over nodes by default.
+            ["hostname" | "@hostname", "GROUP_BY", ..] => return,
+            [field, "GROUP_BY", ..] => placement.preferences.push(Preference {
+                spread: key(field).into(),
+            }),
+            [field, "CLUSTER" | "IS", value] => {
+                placement
+                    .constraints
+                    .push(format!("{}=={value}", key(field)).into());
+            }
+            [field, "LIKE", value] if is_plain(value) => {
+                placement
+                    .constraints
+                    .push(format!("{}=={value}", key(field)).into());
+            }
+            [field, "UNLIKE", value] if is_plain(value) => {
+                placement
+                    .constraints
+                    .push(format!("{}!={value}", key(field)).into());
+            }
+            words => {
+                let text = format!(
+                    "the constraint {} is left out: one compares a node's label with a value",
+                    words.join(" ")
+                );
+                return self.remarks.say(who, text);
+            }
+        }
+        let label = words.first().map(|field| key(field)).unwrap_or_default();
+        if let Some(label) = label.strip_prefix("node.labels.") {
+            let text = format!(
+                "asks nodes for the label {label}: skep node update --label-add {label}=VALUE NODE"
+            );
+            self.remarks.say(who, text);
+        }
+    }
+
+    /// Publishes host ports and returns the container port of each mapping.
+    fn ports(&mut self, who: &str, app: &App, service: &mut Service) -> Vec<u16> {
+        let mut numbers = Vec::new();
+        let balanced = app.labels.contains_key("HAPROXY_GROUP");
+        // An app on its host's network reads its ports from `$PORT…` variables.
+        let by_host = hosts_ports(app);
+        let mappings: Vec<&Port> = app
+            .container
+            .port_mappings
+            .iter()
+            .chain(&app.container.docker.port_mappings)
+            .chain(&by_host)
+            .collect();
+        for (index, port) in mappings.into_iter().enumerate() {
+            let free = u16::try_from(index).unwrap_or(0).saturating_add(FREE_PORT);
+            let is_told = *port.container_port == 0 || !by_host.is_empty();
+            let number = match *port.container_port {
+                0 => free,
+                number => number,
+            };
+            numbers.push(number);
+            if *port.container_port == 0 {
+                let text =
+                    format!("a port without a number of its own is {number}: see $PORT{index}");
+                self.remarks.say(who, text);
+            }
+            let names = [format!("PORT{index}"), format!("PORT_{}", port.name)];
+            let asked = |name: &&String| {
+                !name.ends_with('_') && (is_told || app.cmd.contains(name.as_str()))
+            };
+            for name in names.iter().filter(asked) {
+                let value = number.to_string().into();
+                service.environment.insert(name.clone(), value);
+            }
+            let published = match (balanced, *port.service_port, *port.host_port) {
+                (true, number, _) if number > 0 => Some((number, "")),
+                (_, _, number) if number > 0 => Some((number, "host")),
+                _ => None,
+            };
+            for protocol in port.protocol.split(',') {
+                let protocol = if protocol.is_empty() { "tcp" } else { protocol };
+                if let Some((published, mode)) = published {
+                    service.publish(number, published, protocol, mode);
+                }
+            }
+            if published.is_none() {
+                let text = "ports without a number on their node are not published: services of \
+                            the stack reach them by name";
+                self.remarks.say(who, text);
+            }
+        }
+        numbers
+    }
+
+    fn health(&mut self, who: &str, app: &App, ports: &[u16], service: &mut Service) {
+        let Some(check) = app.health_checks.first() else {
+            return;
+        };
+        if app.health_checks.len() > 1 {
+            app.health_checks.iter().skip(1).for_each(Field::settle);
+            let text = "has one healthcheck: its other checks are left out";
+            self.remarks.say(who, text);
+        }
+        let port = check.port.or(ports.get(*check.port_index).copied());
+        let kind = match &*check.protocol {
+            "" => "HTTP",
+            kind => kind.trim_start_matches("MESOS_"),
+        };
+        let test = match (kind, port) {
+            ("COMMAND", _) => Some(probe::shell(&check.command.value)),
+            ("HTTP" | "HTTPS", Some(port)) => Some(probe::http(kind, port, &check.path)),
+            ("TCP", Some(port)) => Some(probe::tcp(port)),
+            _ => None,
+        };
+        let Some(test) = test else {
+            let text = "its health check is left out: its port is not in the file";
+            return self.remarks.say(who, text);
+        };
+        if probe::is_https(kind) {
+            self.remarks.say(who, probe::OF_HTTPS);
+        }
+        service.healthcheck = Some(Check {
+            test,
+            interval: units::seconds(check.interval_seconds.unwrap_or(60).max(1)),
+            timeout: units::seconds(check.timeout_seconds.unwrap_or(20).max(1)),
+            retries: check.max_consecutive_failures.unwrap_or(3).clamp(1, 1000),
+            start_period: units::seconds(check.grace_period_seconds.unwrap_or(300)),
+        });
+    }
+
+    fn volumes(&mut self, who: &str, app: &App, service: &mut Service) {
+        for volume in &app.container.volumes {
+            let mut mount = Mount {
+                r#type: "volume".into(),
+                target: match volume.container_path.starts_with('/') {
+                    true => (&volume.container_path).into(),
+                    false => format!("/mnt/mesos/sandbox/{}", volume.container_path).into(),
+                },
+                read_only: *volume.mode == *"RO",
+                ..Mount::default()
+            };
+            if let Some(external) = &volume.external {
+                let key = units::name(&external.name);
+                let driver = external.options.get("dvdi/driver");
+                let made = file::Volume {
+                    name: (&external.name).into(),
+                    driver: driver.map(Text::from).unwrap_or_default(),
+                    ..file::Volume::default()
+                };
+                self.file.volumes.insert(key.clone(), made);
+                mount.source = key.into();
+            } else if volume.persistent.is_some() {
+                let key = format!("{} {}", app.id, volume.container_path);
+                let key = units::name(&key);
+                // Each task has a volume of its own.
+                let made = file::Volume {
+                    name: format!("{key}-{{{{.Task.Slot}}}}").into(),
+                    ..file::Volume::default()
+                };
+                self.file.volumes.insert(key.clone(), made);
+                mount.source = key.into();
+            } else if volume.host_path.starts_with('/') {
+                mount.r#type = "bind".into();
+                mount.source = (&volume.host_path).into();
+            } else {
+                let text = format!(
+                    "the volume at {} is left out: {:?} is no path of a host",
+                    volume.container_path, &*volume.host_path
+                );
+                self.remarks.say(who, text);
+                continue;
+            }
+            service.volumes.push(mount);
+        }
+    }
+
+    /// Converts a flag of `docker run`.
+    fn parameter(&mut self, who: &str, key: &str, value: &str, service: &mut Service) {
+        let text = Text::from(value);
+        match key {
+            "hostname" => service.hostname = text,
+            "add-host" => service.extra_hosts.push(text),
+            "cap-add" => service.cap_add.push(text),
+            "cap-drop" => service.cap_drop.push(text),
+            "dns" => service.dns.push(text),
+            "dns-search" => service.dns_search.push(text),
+            "user" => service.user = text,
+            "workdir" => service.working_dir = text,
+            "entrypoint" => service.entrypoint = vec![text],
+            "security-opt" => service.security_opt.push(text),
+            "shm-size" => service.shm_size = text,
+            "label" | "env" | "sysctl" => {
+                let (name, value) = value.split_once('=').unwrap_or((value, ""));
+                let place = match key {
+                    "label" => &mut service.labels,
+                    "env" => &mut service.environment,
+                    _ => &mut service.sysctls,
+                };
+                place.insert(name.to_owned(), value.into());
+            }
+            _ => {
+                let text = format!("the parameter {key}={value} is left out: look for its key");
+                self.remarks.say(who, text);
+            }
+        }
+    }
+}
+
+/// Returns the ports of an app on its host's network. With `requirePorts` they keep their numbers;
+/// otherwise free ones are assigned.
+fn hosts_ports(app: &App) -> Vec<Port> {
+    let is_hosts = |mode: &str| mode.is_empty() || mode.eq_ignore_ascii_case("host");
+    let is_mapped =
+        !app.container.port_mappings.is_empty() || !app.container.docker.port_mappings.is_empty();
+    let modes = app.networks.iter().map(|network| &network.mode);
+    let mut modes = modes.chain([&app.container.docker.network]);
+    if is_mapped || !modes.all(|mode| is_hosts(mode)) {
+        // Omits `ports` from the report, because it only repeats the port mappings.
+        app.ports.settle();
+        return Vec::new();
+    }
+    let numbers = app.ports.iter().map(|number| Port {
+        service_port: (*number).into(),
+        ..Port::default()
+    });
+    let defined = app.port_definitions.iter().map(|port| Port {
+        service_port: (*port.port).into(),
+        protocol: port.protocol.clone(),
+        name: port.name.clone(),
+        ..Port::default()
+    });
+    let ports = numbers.chain(defined).map(|mut port| {
+        if *app.require_ports {
+            port.container_port = port.service_port.clone();
+            port.host_port = port.service_port.clone();
+        }
+        port
+    });
+    ports.collect()
+}
+
+/// Converts the upgrade strategy: the shares of tasks that may be missing or surplus during a
+/// rollout.
+fn rollout(strategy: &Strategy, instances: u64) -> Option<Rollout> {
+    let least = strategy.minimum_health_capacity.unwrap_or(1.0);
+    let more = strategy.maximum_over_capacity.unwrap_or(1.0);
+    let count = |share: f64| (share.clamp(0.0, 1.0) * instances as f64).ceil() as u64;
+    let (most, order) = match more > 0.0 || least >= 1.0 {
+        true => (count(more), "start-first"),
+        false => (count(1.0 - least), ""),
+    };
+    let rollout = Rollout {
+        parallelism: Some(most).filter(|n| *n > 1),
+        order: order.to_owned(),
+        ..Rollout::default()
+    };
+    (rollout != Rollout::default()).then_some(rollout)
+}

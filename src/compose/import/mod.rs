@@ -1,0 +1,28 @@
+//! Converts manifests of Nomad and Marathon to a stack file, and has the parts that all importers share.
+//!
+//! [`read`] deserializes manifests and reports every key that is not imported, [`mod@file`] is the
+//! generated stack file, and [`remarks`] collects all differences from the original.
+//!
+//! Invariant: pure, so that every conversion can be tested without a cluster. Nothing is dropped
+//! silently, and `skep stack config` accepts every generated file.
+
+pub mod field_use;
+pub mod file;
+pub mod marathon;
+pub mod nomad;
+pub mod probe;
+pub mod read;
+pub mod remarks;
+pub mod units;
+
+use file::File;
+use remarks::Remarks;
+
+/// Result of an import.
+#[derive(Debug, Clone, Default)]
+pub struct Imported {
+    /// Generated stack file.
+    pub file: File,
+    /// Differences from the original: omissions and changes.
+    pub remarks: Remarks,
+}

@@ -1,0 +1,223 @@
+//! Import of a Nomad task's volumes, and of files from its templates.
+
+use super::Import;
+use super::fill::Facts;
+use super::types::{Group, Task, Template};
+use crate::import::file::{File, Mount, Reference, Service, Text};
+use crate::import::units;
+use crate::variables::{Rules, Source};
+
+impl Import {
+    /// Converts all mounts of a Nomad task.
+    pub(super) fn files(
+        &mut self,
+        who: &str,
+        facts: &Facts,
+        group: &Group,
+        task: &Task,
+        service: &mut Service,
+    ) {
+        for template in &task.templates {
+            if *template.envvars {
+                self.variables(who, template, service);
+            } else {
+                self.template(who, task, template, service);
+            }
+        }
+        for line in &task.config.volumes {
+            let (text, unknown) = facts.fill(line, false);
+            if !unknown.is_empty() {
+                let text = format!("the volume {line} is left out: nobody here fills it in");
+                self.remarks.say(who, text);
+                continue;
+            }
+            self.volume(who, text.as_str(), task, service);
+        }
+        for mount in &task.config.mount.0 {
+            let kind = match &*mount.kind {
+                "" | "volume" => "volume",
+                kind @ ("bind" | "tmpfs") => kind,
+                kind => {
+                    mount.settle();
+                    let text =
+                        format!("the mount of type {kind} is left out: there is no such type");
+                    self.remarks.say(who, text);
+                    continue;
+                }
+            };
+            let line = format!("{}:{}", mount.source, mount.target);
+            if kind == "bind" && !mount.source.starts_with('/') {
+                self.volume(who, &line, task, service);
+                continue;
+            }
+            let source = match kind {
+                "volume" if !mount.source.is_empty() => self.named(&mount.source),
+                _ => (&mount.source).into(),
+            };
+            service.volumes.push(Mount {
+                r#type: kind.to_owned(),
+                source,
+                target: (&mount.target).into(),
+                read_only: *mount.readonly,
+                ..Mount::default()
+            });
+        }
+        for mount in &task.volume_mounts {
+            let Some(volume) = group.volumes.get(&*mount.volume) else {
+                let text = format!(
+                    "the mount of {} is left out: the group has none",
+                    mount.volume
+                );
+                self.remarks.say(who, text);
+                continue;
+            };
+            let text = format!(
+                "the {} volume {} is a volume of the stack here: bring its data along",
+                volume.kind, volume.source
+            );
+            self.remarks.say(who, text);
+            let source = self.named(&volume.source);
+            service.volumes.push(Mount {
+                r#type: "volume".into(),
+                source,
+                target: (&mount.destination).into(),
+                read_only: *mount.read_only || *volume.read_only,
+                ..Mount::default()
+            });
+        }
+    }
+
+    fn named(&mut self, name: &str) -> Text {
+        let key = units::name(name);
+        let volumes = &mut self.file.volumes;
+        volumes.entry(key.clone()).or_default();
+        key.into()
+    }
+
+    /// Converts a volume such as `/srv/data:/data:ro` or `data:/data`, or a template's file that is
+    /// mounted at another path.
+    fn volume(&mut self, who: &str, line: &str, task: &Task, service: &mut Service) {
+        let mut parts = line.split(':');
+        let (Some(source), Some(target)) = (parts.next(), parts.next()) else {
+            let text = format!("the volume {line} is left out: it has no source and target");
+            return self.remarks.say(who, text);
+        };
+        let read_only = parts
+            .next()
+            .is_some_and(|o| o.split(',').any(|o| o == "ro"));
+        let from = source.trim_start_matches("./").trim_end_matches('/');
+        let made = |t: &&Template| !*t.envvars && below(&t.dest_path, from).is_some();
+        let templates: Vec<&Template> = task.templates.iter().map(|t| &**t).filter(made).collect();
+        if !templates.is_empty() {
+            for template in templates {
+                let rest = below(&template.dest_path, from).unwrap_or_default();
+                let old = path(&template.dest_path);
+                let new = format!("{}{rest}", target.trim_end_matches('/'));
+                let files = service.configs.iter_mut();
+                for file in files.filter(|f| f.target == Text::from(&old)) {
+                    file.target = (&new).into();
+                }
+            }
+            return;
+        }
+        let is_path = source.starts_with('/');
+        if !is_path && source.contains('/') {
+            let text = format!("the volume {line} is left out: a task has no folder of its own");
+            return self.remarks.say(who, text);
+        }
+        let source = match is_path {
+            true => source.into(),
+            false => self.named(source),
+        };
+        service.volumes.push(Mount {
+            r#type: if is_path { "bind" } else { "volume" }.into(),
+            source,
+            target: target.into(),
+            read_only,
+            ..Mount::default()
+        });
+    }
+
+    fn template(&mut self, who: &str, task: &Task, template: &Template, service: &mut Service) {
+        let Some(text) = self.content(who, template) else {
+            return;
+        };
+        let base = template.dest_path.rsplit('/').next().unwrap_or_default();
+        let name = format!("{}-{base}", task.name);
+        let source = File::keep(&mut self.file.configs, &name, Some(&text));
+        service.configs.push(Reference {
+            source,
+            target: path(&template.dest_path).into(),
+            mode: match u32::from_str_radix(&template.perms, 8) {
+                Ok(bits) if bits != 0o644 => format!("{:04o}", bits & 0o7777),
+                _ => String::new(),
+            },
+            ..Reference::default()
+        });
+    }
+
+    fn content(&mut self, who: &str, template: &Template) -> Option<String> {
+        let path = &template.dest_path;
+        if template.embedded_tmpl.is_empty() {
+            let text = format!("the template {path} is left out: its text is not in the job");
+            self.remarks.say(who, text);
+            return None;
+        }
+        if template.embedded_tmpl.contains("{{") {
+            let text = format!(
+                "the template {path} is as it was written: fill in what stands in {{{{ }}}}"
+            );
+            self.remarks.say(who, text);
+        }
+        Some((*template.embedded_tmpl).clone())
+    }
+
+    /// Converts a template of `NAME=value` lines to environment variables.
+    fn variables(&mut self, who: &str, template: &Template, service: &mut Service) {
+        let Some(text) = self.content(who, template) else {
+            return;
+        };
+        // Skips lines that hold only a template's control expressions.
+        let says = |(_, line): &(usize, &str)| line.contains('=') || !line.contains("{{");
+        for (index, line) in text.lines().enumerate().filter(says) {
+            let source = Source {
+                file: &template.dest_path,
+                rules: Rules::Nomad,
+                outside: &|_| None,
+                warnings: &mut Vec::new(),
+            };
+            match source.read(line) {
+                Ok(found) => {
+                    let found = found.into_iter();
+                    let texts = found.map(|(name, value)| (name, Text::of_environment(&value)));
+                    service.environment.extend(texts);
+                }
+                Err(error) => {
+                    let text = format!(
+                        "line {} of the template {} is left out: {}",
+                        index + 1,
+                        template.dest_path,
+                        error.message
+                    );
+                    self.remarks.say(who, text);
+                }
+            }
+        }
+    }
+}
+
+/// Returns the path of a template's file in the container.
+fn path(dest: &str) -> String {
+    let dest = dest
+        .replace("${NOMAD_TASK_DIR}", "local")
+        .replace("${NOMAD_SECRETS_DIR}", "secrets");
+    format!("/{}", dest.trim_start_matches("./").trim_start_matches('/'))
+}
+
+/// Returns the part of a path below `folder`; empty for the folder itself.
+fn below(dest: &str, folder: &str) -> Option<String> {
+    let dest = path(dest);
+    let folder = path(folder);
+    let rest = dest.strip_prefix(&folder)?;
+    (rest.is_empty() || rest.starts_with('/')).then(|| rest.to_owned())
+}

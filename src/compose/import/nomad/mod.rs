@@ -1,0 +1,310 @@
+//! Import of Nomad jobs: each task of a group becomes a service.
+
+mod files;
+mod fill;
+mod periodic;
+mod scaling;
+mod task;
+mod types;
+mod unsupported_keys;
+
+use std::collections::BTreeMap;
+
+use skep_proto::{Error, Result};
+
+use super::file::{
+    Attachment, Dependency, File, Placement, Preference, Restart, Rollout, Service, Text,
+};
+use super::remarks::Remarks;
+use super::{Imported, read, units};
+use fill::Facts;
+use types::{Constraint, Group, Job, Spread, Update};
+pub use unsupported_keys::UNSUPPORTED_KEYS;
+
+/// Default progress deadline of a rollout, nanoseconds; Skep's is the same.
+const PROGRESS_DEADLINE_NS: i64 = 600_000_000_000;
+/// Default priority of a job in Nomad.
+const PRIORITY: i64 = 50;
+
+#[derive(Default)]
+struct Import {
+    file: File,
+    remarks: Remarks,
+    objects: read::Objects,
+}
+
+/// Converts a Nomad job to a stack.
+pub fn import(text: &str) -> Result<Imported> {
+    let as_json = |error: Error| {
+        error
+            .hint("a job is read as JSON: nomad job run -output FILE.hcl, or nomad job inspect JOB")
+    };
+    let documents = read::documents(text).map_err(as_json)?;
+    let mut import = Import::default();
+    for document in documents {
+        // Nomad's API accepts a job wrapped in an object, and returns it without one.
+        let document = match document.get("Job").is_some() {
+            true => document,
+            false => serde_json::json!({ "Job": document }),
+        };
+        let id = document.pointer("/Job/ID").and_then(|id| id.as_str());
+        let who = format!("job {}", id.unwrap_or_default());
+        let file: types::File = import.objects.read(&document, &who).map_err(as_json)?;
+        if file.job.task_groups.is_empty() {
+            return Err(as_json(Error::invalid(&who, "has no TaskGroups")));
+        }
+        import.job(&file.job)?;
+    }
+    import.objects.tell(UNSUPPORTED_KEYS, &mut import.remarks);
+    Ok(Imported {
+        file: import.file,
+        remarks: import.remarks,
+    })
+}
+
+impl Import {
+    fn job(&mut self, job: &Job) -> Result<()> {
+        units::check_given("job", &job.id)?;
+        if self.file.name.is_empty() {
+            self.file.name = units::name(&job.id).to_ascii_lowercase();
+        }
+        for group in &job.task_groups {
+            self.group(job, group)?;
+        }
+        Ok(())
+    }
+
+    fn group(&mut self, job: &Job, group: &Group) -> Result<()> {
+        units::check_given("group", &group.name)?;
+        let who = format!("group {}", group.name);
+        let mut base = Service::default();
+        let count = group.count.unwrap_or(1);
+        match &*job.kind {
+            "system" => base.deploy.mode = "global".into(),
+            "sysbatch" => base.deploy.mode = "global-job".into(),
+            "batch" => {
+                base.deploy.mode = "replicated-job".into();
+                base.deploy.replicas = Some(count);
+            }
+            _ => base.deploy.replicas = Some(count),
+        }
+        let is_job = base.deploy.mode.ends_with("-job");
+        base.skep.schedule = periodic::schedule(job, &mut self.remarks);
+        base.skep.priority = job
+            .priority
+            .filter(|priority| *priority != PRIORITY)
+            .map(|priority| priority.saturating_sub(PRIORITY));
+        base.deploy.restart_policy = group.restart_policy.as_ref().map(|r| again(r, is_job));
+        // Updates are not reported as ignored: jobs have none, and a group's repeats the job's.
+        job.update.settle();
+        group.update.settle();
+        if !is_job && let Some(update) = group.update.as_ref().or(job.update.as_ref()) {
+            rollout(update, &mut base);
+        }
+        let constraints = job.constraints.iter().chain(&group.constraints);
+        for constraint in constraints {
+            self.constraint(&who, constraint, &mut base.deploy.placement);
+        }
+        for spread in job.spreads.iter().chain(&group.spreads) {
+            self.spread(&who, spread, &mut base.deploy.placement);
+        }
+        self.scaling(&who, group, &mut base);
+        if group.tasks.len() > 1 {
+            let text = "its tasks are services of their own: they reach each other by name and \
+                        not at localhost, and share no folder";
+            self.remarks.say(&who, text);
+        }
+        let facts = Facts::new(job, group);
+        for label in facts.invented() {
+            let text = format!(
+                "the port {label} has no number of its own: it is {}, which the variable \
+                 NOMAD_PORT_{label} says",
+                facts.port(label).unwrap_or_default()
+            );
+            self.remarks.say(&who, text);
+        }
+        let mut before = BTreeMap::new();
+        let (first, others): (Vec<_>, Vec<_>) = group.tasks.iter().partition(|t| {
+            let lifecycle = t.lifecycle.as_ref();
+            lifecycle.is_some_and(|l| *l.hook != *"poststop" && !*l.sidecar)
+        });
+        for task in first {
+            let mut service = base.clone();
+            service.deploy.mode = match base.deploy.mode.starts_with("global") {
+                true => "global-job".into(),
+                false => "replicated-job".into(),
+            };
+            service.deploy.replicas = None;
+            service.deploy.update_config = None;
+            service.deploy.restart_policy = group.restart_policy.as_ref().map(|r| again(r, true));
+            service.skep = super::file::Skep::default();
+            let Some(name) = self.task(&who, &facts, group, task, service)? else {
+                continue;
+            };
+            let is_before = task.lifecycle.iter().all(|l| *l.hook == *"prestart");
+            let when = if is_before { "before" } else { "after" };
+            let text = format!("{name} runs once when the stack is deployed, not {when} each task");
+            self.remarks.say(&who, text);
+            if !is_before {
+                continue;
+            }
+            let condition = "service_completed_successfully".to_owned();
+            before.insert(name, Dependency { condition });
+        }
+        for task in others {
+            if let Some(lifecycle) = &task.lifecycle
+                && *lifecycle.hook == *"poststop"
+            {
+                let text = format!(
+                    "the task {} is left out: nothing runs after a task",
+                    task.name
+                );
+                self.remarks.say(&who, text);
+                task.settle();
+                continue;
+            }
+            let mut service = base.clone();
+            service.depends_on = before.clone();
+            self.task(&who, &facts, group, task, service)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a network alias to a service.
+    fn alias(&mut self, target: &str, name: &str) {
+        if name.is_empty() || name == target || self.file.services.contains_key(name) {
+            return;
+        }
+        if let Some(service) = self.file.services.get_mut(target) {
+            let network: &mut Attachment = service.networks.entry("default".into()).or_default();
+            let name = Text::from(name);
+            if !network.aliases.contains(&name) {
+                network.aliases.push(name);
+            }
+        }
+    }
+
+    fn constraint(&mut self, who: &str, constraint: &Constraint, placement: &mut Placement) {
+        let (left, right) = (&*constraint.left, &*constraint.right);
+        let operator = match &*constraint.operand {
+            "distinct_hosts" if right != "false" => {
+                placement.max_replicas_per_node = Some(1);
+                return;
+            }
+            "" | "=" | "==" | "is" => "==",
+            "!=" | "not" => "!=",
+            operand => {
+                let text = format!(
+                    "the constraint {left} {operand} {right} is left out: one compares for being \
+                     equal or not"
+                );
+                return self.remarks.say(who, text);
+            }
+        };
+        match attribute(left) {
+            Some(key) => {
+                let constraint = format!("{key}{operator}{right}");
+                placement.constraints.push(constraint.into());
+                self.labels(who, &key);
+            }
+            None => {
+                let text = format!(
+                    "the constraint on {left} is left out: label the nodes and constrain to \
+                     node.labels"
+                );
+                self.remarks.say(who, text);
+            }
+        }
+    }
+
+    fn spread(&mut self, who: &str, spread: &Spread, placement: &mut Placement) {
+        let key = attribute(&spread.attribute);
+        match key.filter(|key| key.starts_with("node.labels.")) {
+            Some(key) => {
+                self.labels(who, &key);
+                placement
+                    .preferences
+                    .push(Preference { spread: key.into() });
+            }
+            // Spreading over nodes needs no setting, because Skep's scheduler does it by default.
+            None if spread.attribute.contains("unique") => {}
+            None => {
+                let text = format!("is not spread over {}: nodes have labels", spread.attribute);
+                self.remarks.say(who, text);
+            }
+        }
+    }
+
+    fn labels(&mut self, who: &str, key: &str) {
+        if let Some(label) = key.strip_prefix("node.labels.") {
+            let text = format!(
+                "asks nodes for the label {label}: skep node update --label-add {label}=VALUE NODE"
+            );
+            self.remarks.say(who, text);
+        }
+    }
+}
+
+/// Returns Skep's name of a node attribute.
+fn attribute(text: &str) -> Option<String> {
+    let inside = text.strip_prefix("${")?.strip_suffix('}')?;
+    let meta = inside
+        .strip_prefix("meta.")
+        .or(inside.strip_prefix("node.meta."));
+    if let Some(label) = meta {
+        return Some(format!("node.labels.{label}"));
+    }
+    let key = match inside {
+        "node.unique.name" | "attr.unique.hostname" => "node.hostname",
+        "node.datacenter" => "node.labels.datacenter",
+        "node.class" => "node.labels.class",
+        "node.pool" => "node.labels.pool",
+        "attr.kernel.name" => "node.platform.os",
+        "attr.cpu.arch" => "node.platform.arch",
+        _ => return None,
+    };
+    Some(key.to_owned())
+}
+
+/// Converts a restart policy of Nomad.
+fn again(restart: &types::Restart, is_job: bool) -> Restart {
+    let most = *restart.attempts;
+    Restart {
+        delay: units::nanoseconds(*restart.delay),
+        // In Nomad, a service task that fails for good on one node is rescheduled on another, so
+        // its restarts are not limited.
+        ..match is_job {
+            true => Restart::after_failures(most),
+            false => Restart::default(),
+        }
+    }
+}
+
+fn rollout(update: &Update, service: &mut Service) {
+    let time = |ns: i64| match ns {
+        ..=0 => String::new(),
+        ns => units::nanoseconds(ns),
+    };
+    service.deploy.update_config = Some(Rollout {
+        parallelism: update.max_parallel.filter(|n| *n != 1),
+        monitor: time(*update.min_healthy_time),
+        // For system jobs, `stagger` is the time between two nodes.
+        delay: match service.deploy.mode.as_str() {
+            "global" => time(*update.stagger),
+            _ => String::new(),
+        },
+        failure_action: if *update.auto_revert {
+            "rollback".into()
+        } else {
+            String::new()
+        },
+        ..Rollout::default()
+    })
+    .filter(|rollout| *rollout != Rollout::default());
+    let deadline = update
+        .progress_deadline
+        .filter(|ns| *ns != PROGRESS_DEADLINE_NS);
+    service.skep.progress_deadline = time(deadline.unwrap_or_default());
+    service.skep.canary = Some(*update.canary).filter(|n| *n > 0);
+    service.skep.auto_promote = *update.auto_promote && *update.canary > 0;
+}

@@ -1,0 +1,81 @@
+//! Parser for `--volume-backup "volume=data,schedule=0 4 * * *,keep=7"`.
+
+use skep_proto::v1::VolumeBackup;
+use skep_proto::suggest;
+
+use super::Parsed;
+use super::mount::{boolean, fields};
+
+const EXAMPLE: &str = "expected fields such as \"volume=data,schedule=0 4 * * *\"";
+const KEYS: &[&str] = &[
+    "volume", "schedule", "timezone", "keep", "stop", "before", "after",
+];
+
+/// Parses the scheduled backups of a volume. An empty schedule ends them.
+pub fn volume_backup(text: &str) -> Parsed<VolumeBackup> {
+    let mut backup = VolumeBackup::default();
+    let mut has_schedule = false;
+    for field in fields(text)? {
+        let (key, value) = field.split_once('=').unwrap_or((&field, ""));
+        match key.trim() {
+            "volume" => value.clone_into(&mut backup.volume),
+            "schedule" => {
+                has_schedule = true;
+                value.trim().clone_into(&mut backup.cron);
+            }
+            "timezone" => value.clone_into(&mut backup.timezone),
+            "keep" => {
+                let keep = value.parse();
+                backup.keep = Some(keep.map_err(|_| format!("keep: {value:?} is no number"))?);
+            }
+            "stop" => backup.stop = boolean("stop", Some(value).filter(|v| !v.is_empty()))?,
+            "before" => value.clone_into(&mut backup.before),
+            "after" => value.clone_into(&mut backup.after),
+            key => {
+                return Err(format!(
+                    "{}; a field with commas is put in double quotes",
+                    suggest::unknown("field", key, KEYS)
+                ));
+            }
+        }
+    }
+    match backup.volume.is_empty() || !has_schedule {
+        true => Err(EXAMPLE.to_owned()),
+        false => Ok(backup),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_may_contain_commas() {
+        let text = "volume=data,\"schedule=0 4,16 * * *\",keep=3,stop,\"before=echo a, b\"";
+        let wanted = VolumeBackup {
+            volume: "data".to_owned(),
+            cron: "0 4,16 * * *".to_owned(),
+            keep: Some(3),
+            stop: true,
+            before: "echo a, b".to_owned(),
+            ..VolumeBackup::default()
+        };
+        assert_eq!(volume_backup(text), Ok(wanted));
+        assert_eq!(volume_backup("volume=data,schedule=").unwrap().cron, "");
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, part) in [
+            ("data", "\"data\""),
+            ("volume=data", "schedule="),
+            ("schedule=@daily", "volume="),
+            ("volume=data,schedule=0 4,16 * * *", "double quotes"),
+            ("volume=data,schedule=@daily,keep=all", "keep"),
+            ("volume=data,schedule=@daily,stop=maybe", "stop"),
+        ] {
+            let error = volume_backup(text).unwrap_err();
+            assert!(error.contains(part), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Parsers for a container's access to its host: `--device`, `--security-opt`, swap.
+
+use skep_proto::v1::{AppArmor, Device, Privileges, SeLinuxContext, Seccomp, app_armor, seccomp};
+use skep_proto::suggest;
+
+use super::{Parsed, size};
+use crate::text;
+
+/// Keys of `--security-opt`.
+const SECURITY: &[&str] = &["no-new-privileges", "seccomp", "apparmor", "label"];
+
+/// Parses `/dev/ttyUSB0[:/dev/tty0[:rw]]`, or a CDI name.
+pub fn device(text: &str) -> Parsed<Device> {
+    let example = "expected a path such as /dev/ttyUSB0:/dev/tty0:rw, or a CDI name such as \
+                   vendor.com/gpu=0";
+    if !text.starts_with('/') {
+        return match text.split_once('=') {
+            Some((kind, name)) if kind.contains('/') && !name.is_empty() => Ok(Device {
+                source: text.to_owned(),
+                ..Device::default()
+            }),
+            _ => Err(format!("{text:?} is no device; {example}")),
+        };
+    }
+    let is_permissions =
+        |text: &str| !text.is_empty() && text.chars().all(|c| matches!(c, 'r' | 'w' | 'm'));
+    let parts: Vec<&str> = text.split(':').collect();
+    let (source, target, permissions) = match parts.as_slice() {
+        [source] => (*source, "", ""),
+        [source, second] if is_permissions(second) => (*source, "", *second),
+        [source, target] => (*source, *target, ""),
+        [source, target, permissions] => (*source, *target, *permissions),
+        _ => return Err(format!("{text:?} has too many parts; {example}")),
+    };
+    if !target.is_empty() && !target.starts_with('/') {
+        return Err(format!("{target:?} is no path in the container; {example}"));
+    }
+    if !permissions.is_empty() && !is_permissions(permissions) {
+        return Err(format!(
+            "{permissions:?} is not made of r, w and m; {example}"
+        ));
+    }
+    Ok(Device {
+        source: source.to_owned(),
+        target: target.to_owned(),
+        permissions: permissions.to_owned(),
+    })
+}
+
+/// Parsed `--security-opt`: a change to a container's privileges.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SecurityOption(Change);
+
+#[derive(Debug, Clone, PartialEq)]
+enum Change {
+    NoNewPrivileges(bool),
+    Seccomp(Seccomp),
+    AppArmor(AppArmor),
+    NoLabel,
+    DisableLabel,
+    /// SELinux label: its key and value.
+    Label(String, String),
+}
+
+/// Parses `no-new-privileges`, `seccomp=FILE`, `apparmor=unconfined` or `label=level:s0`.
+pub fn security_option(text: &str) -> Parsed<SecurityOption> {
+    let (key, value) = match text.split_once(['=', ':']) {
+        Some((key, value)) => (key, Some(value)),
+        None => (text, None),
+    };
+    let change = match (key, value) {
+        ("no-new-privileges", None | Some("true")) => Change::NoNewPrivileges(true),
+        ("no-new-privileges", Some("false")) => Change::NoNewPrivileges(false),
+        ("no-new-privileges", Some(other)) => {
+            return Err(format!("{key}: {other:?} is neither true nor false"));
+        }
+        ("seccomp", Some(value)) => Change::Seccomp(seccomp(value)?),
+        ("apparmor", Some(value)) => Change::AppArmor(AppArmor {
+            mode: match value {
+                "unconfined" => app_armor::Mode::Disabled.into(),
+                "" | "default" | "docker-default" => app_armor::Mode::Default.into(),
+                _ => {
+                    return Err(format!(
+                        "apparmor: {value:?} is neither default nor unconfined: a service cannot \
+                         choose a profile of its host"
+                    ));
+                }
+            },
+        }),
+        ("label", Some("")) => Change::NoLabel,
+        ("label", Some("disable")) => Change::DisableLabel,
+        ("label", Some(label)) => match label.split_once(':') {
+            Some((part @ ("user" | "role" | "type" | "level"), value)) if !value.is_empty() => {
+                Change::Label(part.to_owned(), value.to_owned())
+            }
+            _ => {
+                return Err(format!(
+                    "label: expected disable, or user:, role:, type: or level: with a value, not \
+                     {label:?}"
+                ));
+            }
+        },
+        (key, None) if SECURITY.contains(&key) => {
+            return Err(format!("{key} has no value, such as {key}=unconfined"));
+        }
+        (key, _) => return Err(suggest::unknown("option", key, SECURITY)),
+    };
+    Ok(SecurityOption(change))
+}
+
+fn seccomp(value: &str) -> Parsed<Seccomp> {
+    let (mode, profile) = match value {
+        "" | "default" | "builtin" => (seccomp::Mode::Default, Vec::new()),
+        "unconfined" => (seccomp::Mode::Unconfined, Vec::new()),
+        path => {
+            let data = std::fs::read(path).map_err(|e| {
+                format!("seccomp: {path}: {e}; expected default, unconfined or a file")
+            })?;
+            let text = text::decode(data).map_err(|e| format!("seccomp: {path}: {e}"))?;
+            // Minifies the profile, because every revision of the service stores it.
+            let profile: serde_json::Value = serde_json::from_str(&text)
+                .map_err(|e| format!("seccomp: {path} is no JSON: {e}"))?;
+            (seccomp::Mode::Custom, profile.to_string().into_bytes())
+        }
+    };
+    Ok(Seccomp {
+        mode: mode.into(),
+        profile,
+    })
+}
+
+impl SecurityOption {
+    /// Changes only the setting that the option is about.
+    pub fn apply(&self, privileges: &mut Privileges) {
+        match &self.0 {
+            Change::NoNewPrivileges(set) => privileges.no_new_privileges = *set,
+            Change::Seccomp(seccomp) => privileges.seccomp = Some(seccomp.clone()),
+            Change::AppArmor(apparmor) => privileges.apparmor = Some(*apparmor),
+            Change::NoLabel => privileges.selinux = None,
+            Change::DisableLabel => {
+                privileges.selinux = Some(SeLinuxContext {
+                    disable: true,
+                    ..SeLinuxContext::default()
+                });
+            }
+            Change::Label(part, value) => {
+                let label = privileges.selinux.get_or_insert_default();
+                label.disable = false;
+                let place = match part.as_str() {
+                    "user" => &mut label.user,
+                    "role" => &mut label.role,
+                    "type" => &mut label.r#type,
+                    _ => &mut label.level,
+                };
+                place.clone_from(value);
+            }
+        }
+    }
+}
+
+/// A number; `None` restores the engine's default.
+pub type OrDefault = Option<i64>;
+
+/// Parses swap in bytes; -1 for no limit, `default` for the engine's default.
+pub fn swap(text: &str) -> Parsed<OrDefault> {
+    match text {
+        "default" => Ok(None),
+        "-1" => Ok(Some(-1)),
+        text => size(text)
+            .map(Some)
+            .map_err(|e| format!("{e}; or -1 for no limit")),
+    }
+}
+
+/// Parses swappiness, 0 to 100; -1 for the engine's default.
+pub fn swappiness(text: &str) -> Parsed<OrDefault> {
+    match text.parse::<i64>() {
+        Ok(-1) => Ok(None),
+        Ok(share @ 0..=100) => Ok(Some(share)),
+        _ => Err("expected a number from 0 to 100, or -1 for the engine's own".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_device_is_a_path_or_a_name() {
+        let seen = |text: &str| device(text).map(|d| (d.source, d.target, d.permissions));
+        let parts = |a: &str, b: &str, c: &str| Ok((a.to_owned(), b.to_owned(), c.to_owned()));
+        assert_eq!(seen("/dev/a"), parts("/dev/a", "", ""));
+        assert_eq!(seen("/dev/a:rw"), parts("/dev/a", "", "rw"));
+        assert_eq!(seen("/dev/a:/dev/b"), parts("/dev/a", "/dev/b", ""));
+        assert_eq!(seen("/dev/a:/dev/b:r"), parts("/dev/a", "/dev/b", "r"));
+        assert_eq!(seen("v.com/gpu=0"), parts("v.com/gpu=0", "", ""));
+        for text in [
+            "",
+            "ttyUSB0",
+            "gpu=0",
+            "/dev/a:b",
+            "/dev/a:/b:x",
+            "/a:/b:r:w",
+        ] {
+            assert!(device(text).is_err(), "{text}");
+        }
+    }
+
+    fn applied(options: &[&str]) -> Privileges {
+        let mut privileges = Privileges::default();
+        for option in options {
+            security_option(option).unwrap().apply(&mut privileges);
+        }
+        privileges
+    }
+
+    #[test]
+    fn each_security_option_changes_its_own_part() {
+        let made = applied(&[
+            "no-new-privileges",
+            "seccomp=unconfined",
+            "apparmor=unconfined",
+            "label=type:svirt_t",
+            "label=level:s0:c1",
+        ]);
+        assert!(made.no_new_privileges);
+        assert_eq!(made.seccomp.unwrap().mode(), seccomp::Mode::Unconfined);
+        assert_eq!(made.apparmor.unwrap().mode(), app_armor::Mode::Disabled);
+        let label = made.selinux.unwrap();
+        assert_eq!(
+            (label.r#type.as_str(), label.level.as_str()),
+            ("svirt_t", "s0:c1")
+        );
+        let taken_back = applied(&[
+            "no-new-privileges:true",
+            "no-new-privileges=false",
+            "label=user:u",
+            "label=",
+        ]);
+        assert_eq!(taken_back, Privileges::default());
+        let disabled = applied(&["label=user:u", "label=disable"]).selinux.unwrap();
+        assert!(disabled.disable && disabled.user.is_empty());
+    }
+
+    #[test]
+    fn a_profile_is_read_from_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("profile.json");
+        std::fs::write(&path, "{ \"defaultAction\":\n \"SCMP_ACT_ALLOW\" }\n").unwrap();
+        let made = applied(&[&format!("seccomp={}", path.display())])
+            .seccomp
+            .unwrap();
+        assert_eq!(made.mode(), seccomp::Mode::Custom);
+        assert_eq!(made.profile, b"{\"defaultAction\":\"SCMP_ACT_ALLOW\"}");
+        std::fs::write(&path, "{").unwrap();
+        let error = security_option(&format!("seccomp={}", path.display())).unwrap_err();
+        assert!(error.contains("profile.json is no JSON"), "{error}");
+    }
+
+    #[test]
+    fn a_wrong_option_says_what_is_wrong() {
+        for (text, why) in [
+            ("secomp=unconfined", "did you mean seccomp?"),
+            ("seccomp", "has no value"),
+            ("seccomp=/nowhere", "/nowhere"),
+            ("apparmor=mine", "neither default nor unconfined"),
+            ("label=colour:red", "expected disable"),
+            ("no-new-privileges=maybe", "neither true nor false"),
+        ] {
+            let error = security_option(text).unwrap_err();
+            assert!(error.contains(why), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn swap_can_be_without_limit_or_the_engines() {
+        assert_eq!(swap("-1"), Ok(Some(-1)));
+        assert_eq!(swap("64m"), Ok(Some(64 << 20)));
+        assert_eq!(swap("default"), Ok(None));
+        assert!(swap("-2").is_err());
+        assert_eq!(swappiness("60"), Ok(Some(60)));
+        assert_eq!(swappiness("-1"), Ok(None));
+        assert!(swappiness("101").is_err());
+    }
+}

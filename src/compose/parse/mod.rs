@@ -1,0 +1,36 @@
+//! Parsers for the values of flags: durations, sizes, mounts, ports. Each error names the
+//! expected form and an example; clap adds the flag's name.
+
+mod backup;
+pub mod capabilities;
+mod file;
+mod host;
+mod moment;
+mod mount;
+mod network;
+mod number;
+mod pairs;
+mod port;
+mod scaling;
+mod scheduling;
+mod words;
+
+pub use backup::volume_backup;
+pub use file::file;
+pub use host::{OrDefault, SecurityOption, device, security_option, swap, swappiness};
+pub use moment::{moment, until};
+pub use mount::mount;
+pub use mount::volume_kind;
+pub use network::{addresses, attachment};
+pub use number::{cpus, duration, ratio, size};
+pub use pairs::{
+    HostEntry, HostRemoval, Pair, Ulimit, env, filter, host_entry, host_removal, key_value,
+    log_driver, ulimit,
+};
+pub use port::{PortSpec, address_of, port, proxy_protocol};
+pub use scaling::{peak, percent, prometheus, scaling_of_labels};
+pub use scheduling::{MODES, affinity, mode};
+pub use words::{strategy, words};
+
+/// Parsed value, or the error that clap shows beside the flag's name.
+pub type Parsed<T> = Result<T, String>;

@@ -1,0 +1,323 @@
+//! Parser for `--mount type=volume,source=data,target=/data,readonly`.
+
+use std::path::{Path, absolute};
+
+use skep_proto::names::Words;
+use skep_proto::v1::{Mount, MountType, VolumeKind};
+use skep_proto::suggest;
+
+use super::{Parsed, key_value, size};
+
+const EXAMPLE: &str = "expected fields such as type=volume,source=data,target=/data";
+/// All fields of `--mount`, in the order in which errors list them: the most common first.
+const KEYS: &[&str] = &[
+    "type",
+    "source",
+    "src",
+    "target",
+    "dst",
+    "destination",
+    "readonly",
+    "ro",
+    "bind-propagation",
+    "bind-recursive",
+    "bind-create-src",
+    "volume-driver",
+    "volume-opt",
+    "volume-label",
+    "volume-nocopy",
+    "volume-subpath",
+    "volume-kind",
+    "tmpfs-size",
+    "tmpfs-mode",
+    "tmpfs-options",
+    "consistency",
+];
+
+/// Parses a mount in the `key=value` form.
+pub fn mount(text: &str) -> Parsed<Mount> {
+    let mut mount = Mount {
+        r#type: MountType::Volume.into(),
+        ..Mount::default()
+    };
+    for field in fields(text)? {
+        let (key, value) = match field.split_once('=') {
+            Some((key, value)) => (key.trim().to_ascii_lowercase(), Some(value)),
+            None => (field.trim().to_ascii_lowercase(), None),
+        };
+        set(&mut mount, &key, value)?;
+    }
+    check(mount)
+}
+
+fn set(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
+    match (key, value) {
+        ("readonly" | "ro", value) => mount.read_only = boolean(key, value)?,
+        ("bind-create-src", value) => mount.create_mountpoint = boolean(key, value)?,
+        ("volume-nocopy", value) => mount.volume_no_copy = boolean(key, value)?,
+        ("type", Some(word)) => mount.r#type = kind(word)?.into(),
+        ("source" | "src", Some(source)) => mount.source = from_here(source),
+        ("target" | "dst" | "destination", Some(target)) => mount.target = target.to_owned(),
+        ("consistency", Some(word)) => mount.consistency = word.to_ascii_lowercase(),
+        ("bind-propagation", Some(word)) => mount.propagation = word.to_ascii_lowercase(),
+        ("bind-recursive", Some(word)) => recursive(mount, word)?,
+        ("volume-driver", Some(driver)) => mount.volume_driver = driver.to_owned(),
+        ("volume-subpath", Some(path)) => mount.volume_subpath = path.to_owned(),
+        ("volume-kind", Some(word)) => {
+            mount.set_volume_kind(volume_kind(word).map_err(|e| format!("{key}: {e}"))?);
+        }
+        ("volume-opt", Some(pair)) => mount.volume_options.extend([named(key, pair)?]),
+        ("volume-label", Some(pair)) => mount.volume_labels.extend([named(key, pair)?]),
+        ("tmpfs-size", Some(value)) => {
+            mount.tmpfs_size_bytes = size(value).map_err(|e| format!("{key}: {e}"))?;
+        }
+        ("tmpfs-mode", Some(mode)) => {
+            mount.tmpfs_mode = u32::from_str_radix(mode, 8)
+                .ok()
+                .filter(|m| *m <= 0o7777)
+                .ok_or_else(|| format!("{key}: expected an octal mode such as 1777"))?;
+        }
+        ("tmpfs-options", Some(options)) => {
+            if !mount.tmpfs_options.is_empty() {
+                mount.tmpfs_options.push(',');
+            }
+            mount.tmpfs_options.push_str(options);
+        }
+        ("bind-nonrecursive", _) => {
+            return Err("bind-nonrecursive is now bind-recursive=disabled".into());
+        }
+        (key, _) if !KEYS.contains(&key) => {
+            return Err(suggest::unknown("field", key, KEYS));
+        }
+        (_, _) => return Err(format!("field {key:?} has no value; {EXAMPLE}")),
+    }
+    Ok(())
+}
+
+/// Parses the declared kind of a volume.
+pub fn volume_kind(word: &str) -> Parsed<VolumeKind> {
+    VolumeKind::from_word(word)
+        .filter(|kind| *kind != VolumeKind::Unspecified)
+        .ok_or_else(|| format!("{word:?} is none of single, per-node and shared"))
+}
+
+fn recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
+    match word {
+        "enabled" => {}
+        "disabled" => mount.non_recursive = true,
+        "writable" => mount.read_only_non_recursive = true,
+        "readonly" => mount.read_only_force_recursive = true,
+        _ => {
+            return Err(format!(
+                "bind-recursive: {word:?} is none of enabled, disabled, writable and readonly"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn named(key: &str, pair: &str) -> Parsed<(String, String)> {
+    key_value(pair).map_err(|e| format!("{key}: {e}"))
+}
+
+/// Resolves a path that starts with `.` against the current directory, as a shell does.
+fn from_here(source: &str) -> String {
+    if !source.starts_with('.') {
+        return source.to_owned();
+    }
+    absolute(Path::new(source)).map_or_else(
+        |_| source.to_owned(),
+        |path| path.to_string_lossy().into_owned(),
+    )
+}
+
+fn check(mount: Mount) -> Parsed<Mount> {
+    let kind = mount.r#type();
+    if mount.target.is_empty() {
+        return Err(format!("target is missing; {EXAMPLE}"));
+    }
+    if !mount.target.starts_with('/') {
+        return Err(format!("target {} is no absolute path", mount.target));
+    }
+    let is_tmpfs = kind == MountType::Tmpfs;
+    if is_tmpfs && !mount.source.is_empty() {
+        return Err("a tmpfs has no source".into());
+    }
+    let of_tmpfs =
+        mount.tmpfs_size_bytes != 0 || mount.tmpfs_mode != 0 || !mount.tmpfs_options.is_empty();
+    if !is_tmpfs && of_tmpfs {
+        return Err("tmpfs-size, tmpfs-mode and tmpfs-options go with type=tmpfs only".into());
+    }
+    let of_bind = !mount.propagation.is_empty()
+        || mount.create_mountpoint
+        || mount.non_recursive
+        || mount.read_only_non_recursive
+        || mount.read_only_force_recursive;
+    if kind != MountType::Bind && of_bind {
+        return Err(
+            "bind-propagation, bind-recursive and bind-create-src go with type=bind only".into(),
+        );
+    }
+    let of_volume = !mount.volume_driver.is_empty()
+        || !mount.volume_options.is_empty()
+        || !mount.volume_labels.is_empty()
+        || !mount.volume_subpath.is_empty()
+        || mount.volume_no_copy;
+    if kind != MountType::Volume && of_volume {
+        return Err(
+            "volume-driver, volume-opt, volume-label, volume-nocopy and volume-subpath \
+                    go with type=volume only"
+                .into(),
+        );
+    }
+    let is_named = kind == MountType::Volume && !mount.source.is_empty();
+    if !is_named && mount.volume_kind() != VolumeKind::Unspecified {
+        return Err("volume-kind needs type=volume and a source".into());
+    }
+    if kind == MountType::Bind && !mount.source.starts_with('/') && !mount.source.starts_with("{{")
+    {
+        return Err(format!(
+            "source {:?} of a bind mount is no absolute path",
+            mount.source
+        ));
+    }
+    Ok(mount)
+}
+
+fn kind(word: &str) -> Parsed<MountType> {
+    match word.to_ascii_lowercase().as_str() {
+        "bind" => Ok(MountType::Bind),
+        "volume" => Ok(MountType::Volume),
+        "tmpfs" => Ok(MountType::Tmpfs),
+        "npipe" => Err("type npipe is for containers on Windows".into()),
+        "cluster" => {
+            Err("type cluster is for CSI volumes, which this version does not have".into())
+        }
+        "image" => Err("type image is not for services; use a volume or a config".into()),
+        _ => Err(format!("type {word:?} is none of bind, volume and tmpfs")),
+    }
+}
+
+pub(super) fn boolean(key: &str, value: Option<&str>) -> Parsed<bool> {
+    match value {
+        None | Some("true" | "1") => Ok(true),
+        Some("false" | "0") => Ok(false),
+        Some(other) => Err(format!("{key}: {other:?} is neither true nor false")),
+    }
+}
+
+/// Splits at commas; a field in double quotes may contain commas.
+pub(super) fn fields(text: &str) -> Parsed<Vec<String>> {
+    let mut fields = vec![];
+    let mut field = String::new();
+    let mut quoted = false;
+    let mut chars = text.chars().peekable();
+    while let Some(c) = chars.next() {
+        match c {
+            '"' if quoted && chars.peek() == Some(&'"') => {
+                chars.next();
+                field.push('"');
+            }
+            '"' => quoted = !quoted,
+            ',' if !quoted => fields.push(std::mem::take(&mut field)),
+            _ => field.push(c),
+        }
+    }
+    if quoted {
+        return Err("a quote is not closed".into());
+    }
+    fields.push(field);
+    Ok(fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mounts_are_read_field_by_field() {
+        let m = mount("type=bind,src=/srv,dst=/data,ro").unwrap();
+        assert_eq!(m.r#type(), MountType::Bind);
+        assert_eq!((m.source.as_str(), m.target.as_str()), ("/srv", "/data"));
+        assert!(m.read_only);
+        let m = mount("source=data,target=/data").unwrap();
+        assert_eq!(m.r#type(), MountType::Volume);
+        let m = mount("type=tmpfs,target=/tmp,tmpfs-size=64m,tmpfs-mode=1777").unwrap();
+        assert_eq!((m.tmpfs_size_bytes, m.tmpfs_mode), (64 << 20, 0o1777));
+        let m = mount("\"source=a,b\",target=/x,readonly=false").unwrap();
+        assert_eq!(m.source, "a,b");
+        assert!(!m.read_only);
+    }
+
+    #[test]
+    fn each_kind_has_options() {
+        let m = mount(
+            "type=bind,source=/a,target=/b,ro,bind-propagation=RShared,\
+             bind-recursive=writable,bind-create-src,consistency=cached",
+        )
+        .unwrap();
+        assert_eq!(m.propagation, "rshared");
+        assert_eq!(m.consistency, "cached");
+        assert!(m.create_mountpoint && m.read_only_non_recursive);
+        let recursive = |word: &str| {
+            let m = mount(&format!(
+                "type=bind,source=/a,target=/b,bind-recursive={word}"
+            ));
+            m.map(|m| (m.non_recursive, m.read_only_force_recursive))
+        };
+        assert_eq!(recursive("enabled"), Ok((false, false)));
+        assert_eq!(recursive("disabled"), Ok((true, false)));
+        assert_eq!(recursive("readonly"), Ok((false, true)));
+        let m = mount(
+            "source=v,target=/b,volume-driver=local,volume-opt=type=nfs,\
+             \"volume-opt=o=addr=10.0.0.1,rw\",volume-label=a=b,volume-nocopy,volume-subpath=x/y",
+        )
+        .unwrap();
+        assert_eq!(m.volume_driver, "local");
+        assert_eq!(m.volume_options["type"], "nfs");
+        assert_eq!(m.volume_options["o"], "addr=10.0.0.1,rw");
+        assert_eq!(m.volume_labels["a"], "b");
+        assert_eq!(m.volume_subpath, "x/y");
+        assert!(m.volume_no_copy);
+        let m = mount("source=v,target=/b,volume-kind=per-node").unwrap();
+        assert_eq!(m.volume_kind(), VolumeKind::PerNode);
+        let m = mount("type=tmpfs,target=/t,tmpfs-options=exec,tmpfs-options=noatime").unwrap();
+        assert_eq!(m.tmpfs_options, "exec,noatime");
+        let m = mount("type=bind,source=./x,target=/b").unwrap();
+        assert!(
+            m.source.starts_with('/') && m.source.ends_with("/x"),
+            "{}",
+            m.source
+        );
+    }
+
+    #[test]
+    fn a_wrong_mount_says_what_is_wrong() {
+        let cases = [
+            ("source=data", "target is missing"),
+            ("target=data", "no absolute path"),
+            ("type=nfs,target=/x", "none of bind"),
+            ("type=npipe,target=/x", "Windows"),
+            ("type=bind,source=rel,target=/x", "no absolute path"),
+            ("type=tmpfs,source=a,target=/x", "no source"),
+            ("target=/x,tmpfs-size=1m", "type=tmpfs only"),
+            ("target=/x,bind-propagation=shared", "type=bind only"),
+            ("type=tmpfs,target=/x,volume-nocopy", "type=volume only"),
+            ("target=/x,bind-recursive=some", "none of enabled"),
+            ("target=/x,bind-nonrecursive", "bind-recursive=disabled"),
+            ("target=/x,volume-opt==b", "volume-opt: the key is missing"),
+            ("source=v,target=/x,volume-kind=default", "none of single"),
+            ("target=/x,volume-kind=single", "and a source"),
+            ("type=bind,src=/a,dst=/x,volume-kind=shared", "type=volume"),
+            ("target=/x,colour=red", "unknown field"),
+            ("target=/x,volume-subpaht=a", "did you mean volume-subpath?"),
+            ("target=/x,source", "no value"),
+            ("target=/x,ro=maybe", "neither true nor false"),
+            ("\"target=/x", "not closed"),
+        ];
+        for (text, why) in cases {
+            let error = mount(text).unwrap_err();
+            assert!(error.contains(why), "{text}: {error}");
+        }
+    }
+}

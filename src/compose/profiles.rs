@@ -1,0 +1,72 @@
+//! Selects the services of the active profiles.
+
+use std::collections::BTreeSet;
+
+use skep_proto::suggest;
+use skep_proto::Result;
+
+use super::tree::{At, Node, join, wrong};
+
+/// Removes inactive services, and the secrets and configs that only those use.
+pub fn choose(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<()> {
+    let all = profiles.contains("*");
+    let mut gone: Vec<Node> = Vec::new();
+    if let Some(services) = tree.map_mut("services") {
+        let is_active = |service: &Node| {
+            let wanted: Vec<&str> = service.get_texts("profiles").collect();
+            all || wanted.is_empty() || wanted.iter().any(|p| profiles.contains(*p))
+        };
+        let names: Vec<String> = services.keys().cloned().collect();
+        for name in names {
+            if services.get(&name).is_some_and(|s| !is_active(s)) {
+                gone.extend(services.remove(&name));
+            }
+        }
+        let here: BTreeSet<String> = services.keys().cloned().collect();
+        for (name, service) in services.iter_mut() {
+            waits(name, service, &here)?;
+        }
+    }
+    for section in ["secrets", "configs"] {
+        let used = |services: &mut dyn Iterator<Item = &Node>| -> BTreeSet<String> {
+            let items = services.filter_map(|s| s.get(section)?.as_seq());
+            let sources = items.flatten().filter_map(|i| i.get_text("source"));
+            sources.map(str::to_owned).collect()
+        };
+        let by_gone = used(&mut gone.iter());
+        let services = tree.get("services").and_then(Node::as_map);
+        let by_active = used(&mut services.into_iter().flatten().map(|(_, s)| s));
+        if let Some(entries) = tree.map_mut(section) {
+            entries.retain(|name, _| !by_gone.contains(name) || by_active.contains(name));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that dependencies are active, and drops optional ones that are not.
+fn waits(name: &str, service: &mut Node, here: &BTreeSet<String>) -> Result<()> {
+    let at = |node: &Node| node.at.clone();
+    let Some(depends_on) = service.map_mut("depends_on") else {
+        return Ok(());
+    };
+    let missing: Vec<(String, At, bool)> = depends_on
+        .iter()
+        .filter(|(other, _)| !here.contains(*other))
+        .map(|(other, node)| {
+            let required = node.get_text("required") != Some("false");
+            (other.clone(), at(node), required)
+        })
+        .collect();
+    for (other, at, required) in missing {
+        if required {
+            let known: Vec<&str> = here.iter().map(String::as_str).collect();
+            let path = join(&join("services", name), "depends_on");
+            return Err(
+                wrong(&at, &path, suggest::unknown("service", &other, &known))
+                    .hint("a service of a profile is there when the profile is active"),
+            );
+        }
+        depends_on.remove(&other);
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! Typed access to a normalized tree; errors carry the source position.
+
+use skep_proto::names::Words;
+use skep_proto::{Error, Result};
+
+use super::tree::{Node, join, wrong};
+
+/// Tree node that may be absent, with the keys that lead to it.
+#[derive(Debug, Clone)]
+pub struct View<'a> {
+    node: Option<&'a Node>,
+    path: String,
+}
+
+impl<'a> View<'a> {
+    /// Creates a view; a null node counts as absent.
+    pub fn of(node: Option<&'a Node>, path: impl Into<String>) -> Self {
+        Self {
+            node: node.filter(|n| !n.is_null()),
+            path: path.into(),
+        }
+    }
+
+    /// Returns the tree node, if present.
+    pub fn node(&self) -> Option<&'a Node> {
+        self.node
+    }
+
+    /// Whether the tree node is present.
+    pub fn is_there(&self) -> bool {
+        self.node.is_some()
+    }
+
+    /// Returns the view of a key's value.
+    pub fn get(&self, key: &str) -> View<'a> {
+        let node = self.node.and_then(|n| n.get(key));
+        View::of(node, join(&self.path, key))
+    }
+
+    /// Returns an error with the node's position.
+    pub fn wrong(&self, message: impl std::fmt::Display) -> Error {
+        let at = self.node.map(|n| n.at.clone()).unwrap_or_default();
+        wrong(&at, &self.path, message)
+    }
+
+    /// Returns the scalar's text, or an empty string.
+    pub fn text(&self) -> String {
+        self.word().unwrap_or_default().to_owned()
+    }
+
+    /// Returns the scalar's text.
+    pub fn word(&self) -> Option<&'a str> {
+        self.node.and_then(Node::scalar)
+    }
+
+    /// Parses the scalar.
+    pub fn read<T>(&self, parse: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>> {
+        match self.word() {
+            Some(word) => parse(word).map(Some).map_err(|e| self.wrong(e)),
+            None => Ok(None),
+        }
+    }
+
+    /// Parses the scalar as a word of an enum.
+    pub fn choice<T: Words>(&self) -> Result<Option<T>> {
+        self.read(|word| {
+            T::from_word(word).ok_or_else(|| format!("{word:?} is none of {}", T::all_words()))
+        })
+    }
+
+    /// Parses the scalar as a number.
+    pub fn number<T: std::str::FromStr>(&self) -> Result<Option<T>> {
+        self.read(|word| {
+            word.parse()
+                .map_err(|_| format!("{word} is no number that is possible here"))
+        })
+    }
+
+    /// Whether the value is `true`.
+    pub fn flag(&self) -> bool {
+        self.word() == Some("true")
+    }
+
+    /// Returns the items of a list.
+    pub fn items(&self) -> impl Iterator<Item = View<'a>> + use<'a> {
+        let items = self.node.and_then(Node::as_seq).unwrap_or_default();
+        let path = self.path.clone();
+        items
+            .iter()
+            .enumerate()
+            .map(move |(i, item)| View::of(Some(item), format!("{path}[{i}]")))
+    }
+
+    /// Returns the entries of a mapping.
+    pub fn entries(&self) -> impl Iterator<Item = (&'a str, View<'a>)> + use<'a> {
+        let entries = self.node.and_then(Node::as_map);
+        let path = self.path.clone();
+        entries
+            .into_iter()
+            .flatten()
+            .map(move |(key, node)| (&**key, View::of(Some(node), join(&path, key))))
+    }
+
+    /// Returns the items of a list as text.
+    pub fn texts(&self) -> Vec<String> {
+        self.items().map(|item| item.text()).collect()
+    }
+
+    /// Returns the entries of a mapping as text; a missing value is empty.
+    pub fn pairs(&self) -> Vec<(String, String)> {
+        let pairs = self.entries();
+        pairs
+            .map(|(key, value)| (key.to_owned(), value.text()))
+            .collect()
+    }
+}

@@ -1,0 +1,427 @@
+//! Migration from a live Docker Swarm: compares the objects that its API lists with this swarm, and
+//! plans what to create. Existing objects are left unchanged.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use serde_json::Value;
+use skep_proto::v1::{
+    FileReference, FileSpec, NetworkAttachment, NetworkSpec, ServiceSpec, Subnet,
+};
+use skep_proto::{Error, Result};
+use skep_compose::import::read::{self, LeftOut, silent, told};
+use skep_compose::import::remarks::Remarks;
+
+use crate::json::{self, file};
+
+/// Objects of the Docker Swarm, as `GET /services` and similar calls return them.
+#[derive(Debug, Clone, Default)]
+pub struct DockerObjects {
+    pub services: Vec<Value>,
+    pub configs: Vec<Value>,
+    pub secrets: Vec<Value>,
+    pub networks: Vec<Value>,
+    pub nodes: Vec<Value>,
+}
+
+/// Names of this swarm's objects, in lower case.
+#[derive(Debug, Clone, Default)]
+pub struct ExistingNames {
+    pub services: BTreeSet<String>,
+    pub configs: BTreeSet<String>,
+    pub secrets: BTreeSet<String>,
+    pub networks: BTreeSet<String>,
+    /// Node labels by hostname.
+    pub nodes: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+
+/// Planned changes of this swarm.
+#[derive(Debug, Clone, Default)]
+pub struct Plan {
+    /// Networks to create.
+    pub networks: Vec<NetworkSpec>,
+    /// Configs to create.
+    pub configs: Vec<FileSpec>,
+    /// Node labels to add, by hostname.
+    pub labels: BTreeMap<String, BTreeMap<String, String>>,
+    /// Secrets that the user has to create, since the API does not return their content.
+    pub secrets: Vec<Secret>,
+    /// Services to create.
+    pub services: Vec<ServiceSpec>,
+    /// Objects that exist already, such as `service web`.
+    pub present: Vec<String>,
+    /// Objects that cannot be created, with the reason.
+    pub refused: Vec<Error>,
+    /// Differences from the original.
+    pub remarks: Remarks,
+}
+
+/// Secret that is missing in this swarm.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Secret {
+    /// Name of the secret.
+    pub name: String,
+    /// Shell command that creates it, reading its content from a container if possible.
+    pub command: String,
+    /// Service whose containers have the secret; empty if there is none.
+    pub service: String,
+}
+
+const UNSUPPORTED_KEYS: &[LeftOut] = &[
+    silent("Spec.TaskTemplate.Runtime", "container"),
+    silent("ID", "*"),
+    silent("Id", "*"),
+    silent("Version", "*"),
+    silent("CreatedAt", "*"),
+    silent("UpdatedAt", "*"),
+    silent("PreviousSpec", "*"),
+    silent("Endpoint", "*"),
+    silent("UpdateStatus", "*"),
+    silent("ServiceStatus", "*"),
+    silent("JobStatus", "*"),
+    silent("Spec.Name", "*"),
+    silent("Spec.Role", "*"),
+    silent("Description", "*"),
+    silent("Status", "*"),
+    silent("ManagerStatus", "*"),
+    silent("Created", "*"),
+    silent("EnableIPv4", "*"),
+    silent("IPAM.Driver", "default"),
+    silent("ConfigFrom", "*"),
+    silent("Containers", "*"),
+    silent("Peers", "*"),
+    silent("Services", "*"),
+    told("PluginSpec", "plugins are installed on each engine"),
+];
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Service {
+    spec: json::ServiceSpec,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct File {
+    spec: file::FileSpec,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Node {
+    spec: NodeSpec,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct NodeSpec {
+    labels: BTreeMap<String, String>,
+    availability: String,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Attachment {
+    target: String,
+    aliases: Vec<String>,
+    driver_opts: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Network {
+    name: String,
+    scope: String,
+    driver: String,
+    #[serde(rename = "EnableIPv6")]
+    ipv6: bool,
+    #[serde(rename = "IPAM")]
+    ipam: Ipam,
+    internal: bool,
+    attachable: bool,
+    ingress: bool,
+    options: BTreeMap<String, String>,
+    labels: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Ipam {
+    config: Vec<Pool>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Pool {
+    subnet: String,
+    gateway: String,
+    #[serde(rename = "IPRange")]
+    ip_range: String,
+    auxiliary_addresses: BTreeMap<String, String>,
+}
+
+/// Whether Docker may have chosen the subnet from its default address pool.
+fn is_of_pool(subnet: &str) -> bool {
+    subnet.starts_with("10.") && subnet.ends_with("/24")
+}
+
+/// Plans the creation of all objects that are missing here.
+pub fn plan(there: &DockerObjects, here: &ExistingNames) -> Plan {
+    let mut plan = Plan::default();
+    for config in &there.configs {
+        let who = format!("config {}", name(config));
+        if here.configs.contains(&name(config).to_lowercase()) {
+            plan.present.push(who);
+            continue;
+        }
+        let made: Result<FileSpec> =
+            read::object::<File>(config, &who, UNSUPPORTED_KEYS, &mut plan.remarks)
+                .and_then(|file| file.spec.try_into().map_err(|error| refused(&who, &error)));
+        match made {
+            Ok(spec) => plan.configs.push(spec),
+            Err(error) => plan.refused.push(error),
+        }
+    }
+    for node in &there.nodes {
+        plan.node(node, here);
+    }
+    let mut networks = BTreeMap::new();
+    for network in &there.networks {
+        networks.insert(text(network, "/Id"), text(network, "/Name"));
+        plan.network(network, here);
+    }
+    for service in &there.services {
+        let who = format!("service {}", name(service));
+        if here.services.contains(&name(service).to_lowercase()) {
+            plan.present.push(who);
+            continue;
+        }
+        match plan.service(&who, service, &networks) {
+            Ok(spec) => plan.services.push(spec),
+            Err(error) => plan.refused.push(error),
+        }
+    }
+    for secret in &there.secrets {
+        match here.secrets.contains(&name(secret).to_lowercase()) {
+            true => plan.present.push(format!("secret {}", name(secret))),
+            false => plan.secrets.push(missing(secret, &there.services)),
+        }
+    }
+    plan
+}
+
+impl Plan {
+    /// Whether there is nothing to do.
+    pub fn is_empty(&self) -> bool {
+        self.configs.is_empty()
+            && self.networks.is_empty()
+            && self.labels.is_empty()
+            && self.secrets.is_empty()
+            && self.services.is_empty()
+            && self.refused.is_empty()
+    }
+
+    /// Returns the secrets of a service that the user has to create first.
+    pub fn waits_for(&self, service: &ServiceSpec) -> Vec<&str> {
+        let has = |secret: &&Secret| {
+            let files = service.container().map(|c| c.secrets.as_slice());
+            let mut files = files.unwrap_or_default().iter();
+            files.any(|file| file.name.eq_ignore_ascii_case(&secret.name))
+        };
+        let missing = self.secrets.iter().filter(has);
+        missing.map(|secret| secret.name.as_str()).collect()
+    }
+
+    fn node(&mut self, node: &Value, here: &ExistingNames) {
+        let hostname = text(node, "/Description/Hostname").to_owned();
+        let who = format!("node {hostname}");
+        let spec = match read::object::<Node>(node, &who, UNSUPPORTED_KEYS, &mut self.remarks) {
+            Ok(node) => node.spec,
+            Err(error) => return self.refused.push(error),
+        };
+        if !["", "active"].contains(&spec.availability.as_str()) {
+            let text = format!("is on {} there, and as it was here", spec.availability);
+            self.remarks.say(&who, text);
+        }
+        if spec.labels.is_empty() {
+            return;
+        }
+        let found = here.nodes.get(&hostname.to_lowercase());
+        let Some(present) = found else {
+            let labels: Vec<String> = spec
+                .labels
+                .iter()
+                .map(|(k, v)| format!("{k}={v}"))
+                .collect();
+            let text = format!(
+                "is not in this swarm: import again once it is, for its labels {}",
+                labels.join(", ")
+            );
+            return self.remarks.say(&who, text);
+        };
+        for (key, value) in spec.labels {
+            match present.get(&key) {
+                None => {
+                    let labels = self.labels.entry(hostname.clone()).or_default();
+                    labels.insert(key, value);
+                }
+                Some(other) if *other == value => self.present.push(format!("{who} {key}={value}")),
+                Some(other) => {
+                    let text = format!("keeps its label {key}={other}, it was {value} there");
+                    self.remarks.say(&who, text);
+                }
+            }
+        }
+    }
+
+    fn network(&mut self, network: &Value, here: &ExistingNames) {
+        let who = format!("network {}", text(network, "/Name"));
+        let read = read::object::<Network>(network, &who, UNSUPPORTED_KEYS, &mut self.remarks);
+        let network = match read {
+            Ok(network) => network,
+            Err(error) => return self.refused.push(error),
+        };
+        // Every swarm has its own ingress network, and local networks belong to their engine.
+        if network.ingress || network.scope != "swarm" || network.driver != "overlay" {
+            return;
+        }
+        if here.networks.contains(&network.name.to_lowercase()) {
+            return self.present.push(who);
+        }
+        let mut subnets = Vec::new();
+        for pool in network.ipam.config {
+            if is_of_pool(&pool.subnet) {
+                let text = "gets a subnet of this swarm's, as it had one of that swarm's";
+                self.remarks.say(&who, text);
+                continue;
+            }
+            subnets.push(Subnet {
+                subnet: pool.subnet,
+                gateway: pool.gateway,
+                range: pool.ip_range,
+                reserved: pool.auxiliary_addresses,
+                ..Subnet::default()
+            });
+        }
+        let mut options = network.options;
+        // Removes the VXLAN ids that the other swarm assigned.
+        options.remove("com.docker.network.driver.overlay.vxlanid_list");
+        self.networks.push(NetworkSpec {
+            name: network.name,
+            labels: network.labels,
+            driver: network.driver,
+            options,
+            internal: network.internal,
+            attachable: network.attachable,
+            ipv6: network.ipv6,
+            subnets,
+            ..NetworkSpec::default()
+        });
+    }
+
+    fn service(
+        &mut self,
+        who: &str,
+        service: &Value,
+        networks: &BTreeMap<&str, &str>,
+    ) -> Result<ServiceSpec> {
+        let mut service = service.clone();
+        let mut attached = Vec::new();
+        for place in ["/Spec", "/Spec/TaskTemplate"] {
+            let spec = service.pointer_mut(place).and_then(Value::as_object_mut);
+            let found = spec.and_then(|spec| spec.remove("Networks"));
+            let found: Vec<Attachment> = match found {
+                Some(found) => read::object(&found, who, UNSUPPORTED_KEYS, &mut self.remarks)?,
+                None => Vec::new(),
+            };
+            attached.extend(found.into_iter().map(|network| NetworkAttachment {
+                network: match networks.get(network.target.as_str()) {
+                    Some(name) => (*name).to_owned(),
+                    None => network.target,
+                },
+                aliases: network.aliases,
+                options: network.driver_opts,
+                ..NetworkAttachment::default()
+            }));
+        }
+        let read: Service = read::object(&service, who, UNSUPPORTED_KEYS, &mut self.remarks)?;
+        let spec = read.spec.over(ServiceSpec::default());
+        let mut spec = spec.map_err(|error| refused(who, &error))?;
+        spec.task.get_or_insert_default().networks = attached;
+        if let Some(container) = spec.task.as_mut().and_then(|t| t.container.as_mut()) {
+            // Ids of another swarm are meaningless here; references resolve by name.
+            let without_id = |file: &mut FileReference| file.id = String::new();
+            container.secrets.iter_mut().for_each(without_id);
+            container.configs.iter_mut().for_each(without_id);
+        }
+        Ok(spec)
+    }
+}
+
+fn refused(who: &str, error: &json::ConversionError) -> Error {
+    Error::invalid(who, error.to_string())
+}
+
+pub fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
+    let found = value.pointer(pointer).and_then(Value::as_str);
+    found.unwrap_or_default()
+}
+
+fn name(object: &Value) -> &str {
+    text(object, "/Spec/Name")
+}
+
+/// Builds the shell command that creates a secret here, with the content read from a container that
+/// has it.
+fn missing(secret: &Value, services: &[Value]) -> Secret {
+    let own = name(secret);
+    let labels = secret.pointer("/Spec/Labels").and_then(Value::as_object);
+    let labels: String = labels
+        .into_iter()
+        .flatten()
+        .filter_map(|(key, value)| {
+            Some(format!(
+                "--label {} ",
+                quoted(&format!("{key}={}", value.as_str()?))
+            ))
+        })
+        .collect();
+    let holder = services.iter().find_map(|service| {
+        let files = service.pointer("/Spec/TaskTemplate/ContainerSpec/Secrets");
+        let files = files.and_then(Value::as_array)?;
+        let file = files.iter().find(|file| text(file, "/SecretName") == own)?;
+        Some((name(service), text(file, "/File/Name")))
+    });
+    let create = format!("skep secret create {labels}{}", quoted(own));
+    match holder {
+        Some((service, target)) => {
+            let path = match target.starts_with('/') {
+                true => target.to_owned(),
+                false => format!("/run/secrets/{target}"),
+            };
+            let container = format!(
+                "$(docker ps -q -f label=com.docker.swarm.service.name={service} | head -n 1)"
+            );
+            Secret {
+                name: own.to_owned(),
+                command: format!("docker exec {container} cat {} | {create} -", quoted(&path)),
+                service: service.to_owned(),
+            }
+        }
+        None => Secret {
+            name: own.to_owned(),
+            command: format!("{create} FILE"),
+            service: String::new(),
+        },
+    }
+}
+
+/// Quotes a word for a POSIX shell, if necessary.
+fn quoted(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:@,".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', "'\\''")),
+    }
+}

@@ -1,0 +1,110 @@
+//! Finds services and containers that would stay in the Docker Swarm, cut off from those that move.
+
+use std::collections::BTreeSet;
+
+use skep_proto::Error;
+
+use super::old::{Activity, Claim, OldService, OldSwarm, has_ended};
+use super::setup::Findings;
+use super::{NewSwarm, is_pending, items};
+use crate::import::plan::text;
+
+/// Whether the service is still the Docker Swarm's to run, or its takeover is unfinished.
+pub fn is_unfinished(service: &OldService, new: &NewSwarm) -> bool {
+    service.activity == Activity::Active || new.service(&service.name).is_none_or(is_pending)
+}
+
+/// Returns a claim on data that both services have.
+fn common_data<'a>(a: &'a OldService, b: &OldService) -> Option<&'a Claim> {
+    a.claims.iter().find(|claim| match claim {
+        // Such a name stands for another volume in each service.
+        Claim::Volume { name, .. } if name.contains(".Service") || name.contains(".Task.Name") => {
+            false
+        }
+        Claim::Volume { .. } => b.claims.iter().any(|other| claim.collides_with(other)),
+        Claim::Path(_) => b.claims.contains(claim),
+        Claim::Port(_) | Claim::HostNetwork => false,
+    })
+}
+
+/// Returns an overlay network or the data that connects two services.
+fn link(old: &OldSwarm, a: &OldService, b: &OldService) -> Option<String> {
+    let mut networks = old.objects.networks.iter();
+    let network = networks.find(|network| {
+        let id = text(network, "/Id");
+        text(network, "/Driver") == "overlay" && a.networks.contains(id) && b.networks.contains(id)
+    });
+    let network = network.map(|network| format!("network {}", text(network, "/Name")));
+    common_data(a, b).map(Claim::to_string).or(network)
+}
+
+/// Reports each of `others` that is connected to one of `moving`, which would end up in another swarm.
+pub fn check(old: &OldSwarm, moving: &[&OldService], others: &[&OldService], found: &mut Findings) {
+    let hint = format!(
+        "move them together: {}",
+        closure(old, moving, others).join(" ")
+    );
+    for other in others {
+        let is_volume =
+            |own: &&&OldService| matches!(common_data(own, other), Some(Claim::Volume { .. }));
+        let writer = moving.iter().find(is_volume);
+        let mut links = writer.into_iter().chain(moving);
+        let Some((own, link)) = links.find_map(|own| Some((own, link(old, own, other)?))) else {
+            continue;
+        };
+        let message = format!(
+            "service {} would be left behind, but shares {link} with {}",
+            other.name, own.name
+        );
+        match (other.activity, writer) {
+            (Activity::Dormant, _) => found
+                .warnings
+                .push(format!("{message}; it does not run now")),
+            (_, Some(_)) => found
+                .refusals
+                .push(Error::precondition(message).hint(&hint)),
+            (_, None) => found.risks.push(Error::precondition(message).hint(&hint)),
+        }
+    }
+}
+
+/// Returns the names of all stacks that are connected to `moving`, directly or through others.
+fn closure<'a>(
+    old: &OldSwarm,
+    moving: &[&'a OldService],
+    others: &[&'a OldService],
+) -> Vec<&'a str> {
+    let mut groups: BTreeSet<&str> = moving.iter().map(|s| s.group.as_str()).collect();
+    let mut rest = others.to_vec();
+    let mut queue = moving.to_vec();
+    while let Some(next) = queue.pop() {
+        rest.retain(|other| {
+            let is_linked = other.activity != Activity::Dormant && link(old, next, other).is_some();
+            let joins = is_linked || other.group == next.group;
+            if joins {
+                groups.insert(&other.group);
+                queue.push(other);
+            }
+            !joins
+        });
+    }
+    groups.into_iter().collect()
+}
+
+/// Reports standalone containers on the networks of `moving`.
+pub fn check_containers(old: &OldSwarm, moving: &[&OldService], found: &mut Findings) {
+    for task in old.attachments.iter().filter(|task| !has_ended(task)) {
+        for network in items(task, "/NetworksAttachments") {
+            let id = text(network, "/Network/ID");
+            if moving.iter().any(|service| service.networks.contains(id)) {
+                let message = format!(
+                    "a standalone container on {} would be left behind on network {}",
+                    old.hostname(text(task, "/NodeID")),
+                    text(network, "/Network/Spec/Name")
+                );
+                let hint = "make it a service first, or connect it to the new network afterwards";
+                found.risks.push(Error::precondition(message).hint(hint));
+            }
+        }
+    }
+}

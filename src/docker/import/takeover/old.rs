@@ -1,0 +1,310 @@
+//! Services of the Docker Swarm as they were before any takeover paused them, and the volumes, paths
+//! and ports that their containers cannot share with new ones.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use skep_proto::names::STACK_LABEL;
+use skep_proto::volumes::is_shared;
+use skep_proto::{Code, Error, Result};
+
+use super::pause::Record;
+use super::{READER, items};
+use crate::import::plan::{DockerObjects, text};
+
+/// The Docker Swarm.
+#[derive(Debug, Clone, Default)]
+pub struct OldSwarm {
+    /// Objects as they were listed.
+    pub objects: DockerObjects,
+    pub tasks: Vec<Value>,
+    pub services: Vec<OldService>,
+    /// Answer to `GET /swarm`.
+    pub settings: Value,
+    /// Tasks that stand for standalone containers on attachable networks.
+    pub attachments: Vec<Value>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Activity {
+    /// Has tasks that should run.
+    Active,
+    /// Paused by a takeover.
+    Paused,
+    /// A job, or a service without a task that should run. It is never changed, because Docker would
+    /// run it again.
+    Dormant,
+}
+
+/// A resource that an old and a new container must not use at the same time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Claim {
+    Volume {
+        name: String,
+        is_local: bool,
+    },
+    /// Path of the host that is mounted for writing.
+    Path(String),
+    /// Port that is published in host mode.
+    Port(u64),
+    HostNetwork,
+}
+
+impl Claim {
+    pub fn collides_with(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Volume { name: a, .. }, Self::Volume { name: b, .. }) => a == b,
+            (Self::Path(a), Self::Path(b)) => {
+                Path::new(a).starts_with(b) || Path::new(b).starts_with(a)
+            }
+            _ => self == other,
+        }
+    }
+}
+
+impl std::fmt::Display for Claim {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Volume { name, .. } => write!(f, "volume {name}"),
+            Self::Path(path) => write!(f, "path {path}"),
+            Self::Port(port) => write!(f, "host port {port}"),
+            Self::HostNetwork => write!(f, "the host's network"),
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct OldService {
+    pub id: String,
+    pub name: String,
+    /// Name of its stack, or its own if it has none.
+    pub group: String,
+    /// Spec in Docker's API, without the changes of a pause.
+    pub spec: Value,
+    pub record: Record,
+    pub activity: Activity,
+    /// Ids of its networks.
+    pub networks: BTreeSet<String>,
+    pub claims: Vec<Claim>,
+    /// Whether it mounts Docker's socket, as proxies do that look up services there.
+    pub reads_swarm: bool,
+}
+
+impl OldService {
+    fn new(service: &Value, objects: &DockerObjects, tasks: &[Value]) -> Result<Self> {
+        let id = text(service, "/ID");
+        let spec = service.get("Spec").unwrap_or(&Value::Null);
+        let tasks: Vec<&Value> = tasks_of(id, tasks).collect();
+        let stored = Record::stored(spec)?;
+        let activity = match stored {
+            Some(_) => Activity::Paused,
+            None if !is_job(spec) && tasks.iter().any(|task| is_wanted(task)) => Activity::Active,
+            None => Activity::Dormant,
+        };
+        let mut record = stored.unwrap_or_else(|| Record::new(spec));
+        record.add(&tasks);
+        let attached = items(spec, "/TaskTemplate/Networks").chain(items(spec, "/Networks"));
+        let networks: BTreeSet<String> = attached.map(|n| text(n, "/Target").to_owned()).collect();
+        let mounts = items(spec, "/TaskTemplate/ContainerSpec/Mounts");
+        let mut claims: Vec<Claim> = mounts.clone().filter_map(mount_claim).collect();
+        let ports =
+            items(spec, "/EndpointSpec/Ports").filter(|p| text(p, "/PublishMode") == "host");
+        claims.extend(ports.filter_map(|p| p.get("PublishedPort")?.as_u64().map(Claim::Port)));
+        let is_host = |n: &Value| text(n, "/Name") == "host" && networks.contains(text(n, "/Id"));
+        claims.extend(
+            objects
+                .networks
+                .iter()
+                .any(is_host)
+                .then_some(Claim::HostNetwork),
+        );
+        let name = text(spec, "/Name");
+        let stack = spec
+            .get("Labels")
+            .and_then(|l| l.get(STACK_LABEL)?.as_str());
+        Ok(Self {
+            id: id.to_owned(),
+            name: name.to_owned(),
+            group: stack.unwrap_or(name).to_owned(),
+            spec: record.original(spec),
+            record,
+            activity,
+            networks,
+            claims,
+            reads_swarm: mounts.clone().any(is_docker_socket),
+        })
+    }
+
+    /// Returns the claim that ties the tasks to their hosts, where their data or their clients are.
+    pub fn host_claim(&self) -> Option<&Claim> {
+        let mut claims = self.claims.iter();
+        claims.find(|claim| !matches!(claim, Claim::Volume { is_local, .. } if !is_local))
+    }
+
+    /// Whether the new tasks have to wait until the old ones of `other`, which may be the same
+    /// service, have ended. Services that hold data all count as dependencies, because an application
+    /// that starts long before its database may give up. Proxies start last, and hold up nobody.
+    pub fn waits_for(&self, other: &Self) -> bool {
+        let collides = |own: &Claim| other.claims.iter().any(|claim| own.collides_with(claim));
+        let is_data = |claim: &Claim| matches!(claim, Claim::Volume { .. } | Claim::Path(_));
+        self.claims.iter().any(collides) || (!other.reads_swarm && other.claims.iter().any(is_data))
+    }
+}
+
+impl OldSwarm {
+    pub fn new(objects: DockerObjects, tasks: Vec<Value>) -> Result<Self> {
+        let services = objects
+            .services
+            .iter()
+            .filter(|s| text(s, "/Spec/Name") != READER);
+        let services = services.map(|service| OldService::new(service, &objects, &tasks));
+        let mut services = services.collect::<Result<Vec<_>>>()?;
+        services.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(Self {
+            objects,
+            tasks,
+            services,
+            ..Self::default()
+        })
+    }
+
+    /// Returns the services of these stacks, and those with these names; all if there is no name.
+    pub fn select(&self, names: &[String]) -> Result<Vec<&OldService>> {
+        let is_named = |s: &OldService, name: &String| s.group == *name || s.name == *name;
+        let is_unknown = |name: &&String| !self.services.iter().any(|s| is_named(s, name));
+        if let Some(name) = names.iter().find(is_unknown) {
+            let groups = self.services.iter().map(|service| service.group.as_str());
+            let groups = Vec::from_iter(groups.collect::<BTreeSet<_>>());
+            let message = format!("the Docker Swarm has no stack or service {name}");
+            return Err(
+                Error::new(Code::NotFound, message).hint(match groups.is_empty() {
+                    true => "it has no services at all".to_owned(),
+                    false => format!("it has {}", groups.join(", ")),
+                }),
+            );
+        }
+        let is_selected =
+            |s: &&OldService| names.is_empty() || names.iter().any(|n| is_named(s, n));
+        Ok(self.services.iter().filter(is_selected).collect())
+    }
+
+    /// Returns the service as it was listed.
+    pub fn listed(&self, service: &OldService) -> &Value {
+        let mut services = self.objects.services.iter();
+        let found = services.find(|listed| text(listed, "/ID") == service.id);
+        found.unwrap_or(&Value::Null)
+    }
+
+    pub fn node(&self, id: &str) -> &Value {
+        let mut nodes = self.objects.nodes.iter();
+        let found = nodes.find(|node| text(node, "/ID") == id);
+        found.unwrap_or(&Value::Null)
+    }
+
+    /// Returns the name of a node, or its id if it has left.
+    pub fn hostname<'a>(&'a self, id: &'a str) -> &'a str {
+        match text(self.node(id), "/Description/Hostname") {
+            "" => id,
+            name => name,
+        }
+    }
+
+    pub fn is_up(&self, node_id: &str) -> bool {
+        text(self.node(node_id), "/Status/State") == "ready"
+    }
+
+    /// Returns the objects that these services use, and all nodes. The
+    /// services have their original specs.
+    pub fn objects_for(&self, services: &[&OldService]) -> DockerObjects {
+        let mut ids = BTreeSet::new();
+        for service in services {
+            let secrets = items(&service.spec, "/TaskTemplate/ContainerSpec/Secrets");
+            ids.extend(secrets.map(|file| text(file, "/SecretID")));
+            let configs = items(&service.spec, "/TaskTemplate/ContainerSpec/Configs");
+            ids.extend(configs.map(|file| text(file, "/ConfigID")));
+            ids.extend(service.networks.iter().map(String::as_str));
+        }
+        let used = |objects: &[Value], id: &str| -> Vec<Value> {
+            let used = objects.iter().filter(|o| ids.contains(text(o, id)));
+            used.cloned().collect()
+        };
+        let original = |s: &&OldService| json!({"ID": s.id, "Spec": s.spec});
+        DockerObjects {
+            services: services.iter().map(original).collect(),
+            configs: used(&self.objects.configs, "/ID"),
+            secrets: used(&self.objects.secrets, "/ID"),
+            networks: used(&self.objects.networks, "/Id"),
+            nodes: self.objects.nodes.clone(),
+        }
+    }
+}
+
+/// Returns tasks in the form of Docker's API for those that the service's record has.
+pub fn recorded_tasks(service: &OldService) -> impl Iterator<Item = Value> {
+    service.record.tasks.iter().map(|task| {
+        let state = if task.running { "running" } else { "shutdown" };
+        json!({
+            "ServiceID": service.id, "Slot": task.slot, "NodeID": task.node, "DesiredState": state,
+            "Spec": service.spec.get("TaskTemplate"),
+            "Status": {"State": state, "ContainerStatus": {"ContainerID": "recorded"}},
+        })
+    })
+}
+
+fn mount_claim(mount: &Value) -> Option<Claim> {
+    let source = text(mount, "/Source").to_owned();
+    let is_read_only = mount.get("ReadOnly") == Some(&Value::Bool(true));
+    match text(mount, "/Type") {
+        "volume" if !source.is_empty() => {
+            let options = mount
+                .pointer("/VolumeOptions/DriverConfig/Options")
+                .cloned();
+            let options = options.and_then(|options| serde_json::from_value(options).ok());
+            let options: std::collections::BTreeMap<String, String> = options.unwrap_or_default();
+            let driver = text(mount, "/VolumeOptions/DriverConfig/Name");
+            // A volume that binds a directory is as local as that directory.
+            let is_bind = options.get("o").is_some_and(|o| o.contains("bind"));
+            Some(Claim::Volume {
+                name: source,
+                is_local: is_bind || !is_shared(driver, &options),
+            })
+        }
+        "bind" | "" if !is_read_only && !is_docker_socket(mount) => Some(Claim::Path(source)),
+        _ => None,
+    }
+}
+
+fn is_docker_socket(mount: &Value) -> bool {
+    text(mount, "/Source").ends_with("/docker.sock")
+}
+
+pub fn is_job(spec: &Value) -> bool {
+    let modes = ["/Mode/ReplicatedJob", "/Mode/GlobalJob"];
+    modes.iter().any(|mode| spec.pointer(mode).is_some())
+}
+
+/// Iterates over the tasks of the service with this id.
+pub fn tasks_of<'a>(id: &'a str, tasks: &'a [Value]) -> impl Iterator<Item = &'a Value> {
+    tasks.iter().filter(move |t| text(t, "/ServiceID") == id)
+}
+
+/// Whether the task should run, now or after its restart delay.
+pub fn is_wanted(task: &Value) -> bool {
+    matches!(text(task, "/DesiredState"), "running" | "ready")
+}
+
+pub fn is_running(task: &Value) -> bool {
+    is_wanted(task) && text(task, "/Status/State") == "running"
+}
+
+/// Whether the task has no running container, and will not get one.
+pub fn has_ended(task: &Value) -> bool {
+    match text(task, "/Status/State") {
+        "complete" | "shutdown" | "failed" | "rejected" | "orphaned" | "remove" => true,
+        "new" | "allocated" | "pending" => {
+            matches!(text(task, "/DesiredState"), "shutdown" | "remove")
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,555 @@
+//! Decides whether services can be taken over, and what has to be created in this swarm for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_proto::names::STANDBY_LABEL;
+use skep_proto::objects::Identified;
+use skep_proto::v1::change_volume::Action;
+use skep_proto::v1::service_spec::Mode;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    AdoptVolume, Availability, ChangeVolume, CreateFile, CreateNetwork, CreateService, FileSpec,
+    Kind, Network, NetworkSpec, Node, NodeState, PortMode, RemoveNetwork, RemoveService, Role,
+    Service, ServiceSpec,
+};
+use skep_proto::{Error, Result};
+
+use super::old::{self, Activity, OldService, OldSwarm, has_ended, is_wanted, tasks_of};
+use super::pause::only_on;
+use super::subnets::{Subnets, is_from_pool};
+use super::{LABEL, NewSwarm, connected, is_pending, items};
+use crate::import::plan::{ExistingNames, Plan, Secret, plan, text};
+use crate::import::volumes::{Step as VolumeStep, locate, same_host};
+
+/// Level of the first managers that honour a standby.
+const STANDBY_LEVEL: u32 = 3;
+
+/// Results of the checks.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// Reasons not to go on.
+    pub refusals: Vec<Error>,
+    /// Reasons not to go on, which the user may overrule.
+    pub risks: Vec<Error>,
+    pub warnings: Vec<String>,
+}
+
+/// A write to this swarm.
+#[derive(Debug, Clone)]
+pub struct Step {
+    /// Such as `network back: create`.
+    pub text: String,
+    pub verb: Verb,
+}
+
+/// A service that moves.
+#[derive(Debug)]
+pub struct Member<'a> {
+    pub old: &'a OldService,
+    /// Constraints that it has once the takeover is verified.
+    pub constraints: Vec<String>,
+    /// Nodes of this swarm that must get a task, because data or clients are there.
+    pub hosts: Vec<&'a Node>,
+}
+
+/// Plan of a takeover.
+#[derive(Debug, Default)]
+pub struct Setup<'a> {
+    pub members: Vec<Member<'a>>,
+    /// Node labels to add, by hostname.
+    pub labels: BTreeMap<String, BTreeMap<String, String>>,
+    /// Secrets to copy.
+    pub secrets: Vec<Secret>,
+    pub steps: Vec<Step>,
+    /// Networks that keep their subnets, so that the old ones have to be gone before the steps.
+    pub kept_subnets: Vec<String>,
+    pub findings: Findings,
+}
+
+/// Converts the services and the objects that they use. Only subnets that the user chose remain.
+pub fn convert(old: &OldSwarm, services: &[&OldService], names: &ExistingNames) -> Plan {
+    let names = ExistingNames {
+        services: BTreeSet::new(),
+        networks: BTreeSet::new(),
+        ..names.clone()
+    };
+    let mut plan = plan(&old.objects_for(services), &names);
+    for network in &mut plan.networks {
+        network
+            .subnets
+            .retain(|s| !is_from_pool(&s.subnet, &old.settings));
+    }
+    plan
+}
+
+/// Returns the names of the plan's networks that have a subnet of the user's choice.
+pub fn kept_subnets(plan: &Plan) -> Vec<String> {
+    let kept = plan.networks.iter().filter(|n| !n.subnets.is_empty());
+    kept.map(|network| network.name.clone()).collect()
+}
+
+/// Whether an earlier takeover has started the service, and was interrupted before it was verified.
+fn is_started(service: &Service) -> bool {
+    is_pending(service) && !service.is_on_standby() && !service.is_stopped()
+}
+
+/// Checks what going back would leave in this swarm.
+pub fn check_return(old: &OldSwarm, selected: &[&OldService]) -> Findings {
+    let mut found = Findings::default();
+    let is_paused = |service: &&OldService| service.activity == Activity::Paused;
+    let moving: Vec<&OldService> = selected.iter().copied().filter(is_paused).collect();
+    let others = old.services.iter().filter(is_paused);
+    let others: Vec<&OldService> = others.filter(|s| !contains(selected, s)).collect();
+    connected::check(old, &moving, &others, &mut found);
+    found
+}
+
+fn contains(services: &[&OldService], service: &OldService) -> bool {
+    services.iter().any(|other| other.id == service.id)
+}
+
+impl<'a> Setup<'a> {
+    /// Plans the takeover of those of `selected` that have not been taken over yet.
+    pub fn new(old: &'a OldSwarm, new: &'a NewSwarm, selected: &[&'a OldService]) -> Result<Self> {
+        let mut setup = Self::default();
+        let is_unfinished = |s: &&OldService| {
+            connected::is_unfinished(s, new) || tasks_of(&s.id, &old.tasks).any(is_wanted)
+        };
+        let moving: Vec<&OldService> = selected.iter().copied().filter(is_unfinished).collect();
+        if moving.is_empty() {
+            return Ok(setup);
+        }
+        let others = old.services.iter().filter(is_unfinished);
+        let others: Vec<&OldService> = others.filter(|s| !contains(&moving, s)).collect();
+        connected::check(old, &moving, &others, &mut setup.findings);
+        connected::check_containers(old, &moving, &mut setup.findings);
+        setup.check_managers(new);
+
+        let mut plan = convert(old, &moving, &new.names);
+        setup.kept_subnets = kept_subnets(&plan);
+        setup.findings.refusals.append(&mut plan.refused);
+        setup
+            .findings
+            .warnings
+            .extend(std::mem::take(&mut plan.remarks).lines());
+        let mut specs = Vec::new();
+        let mut replaced = BTreeSet::new();
+        for &service in &moving {
+            let Some(spec) = plan.services.iter().find(|spec| spec.name == service.name) else {
+                continue;
+            };
+            setup.check_old(old, service);
+            let spec = setup.add_member(old, new, service, spec.clone());
+            match new.service(&service.name) {
+                Some(existing) if is_started(existing) => continue,
+                Some(existing) if is_pending(existing) => {
+                    replaced.insert(existing.id());
+                    let remove = RemoveService {
+                        service: existing.id().to_owned(),
+                    };
+                    let text = format!("service {}: remove that of an earlier takeover", spec.name);
+                    setup.step(text, Verb::RemoveService(remove));
+                }
+                Some(_) => setup.refuse(
+                    format!("service {} exists in both swarms", spec.name),
+                    format!(
+                        "remove the one that is not needed; here: skep service rm {}",
+                        spec.name
+                    ),
+                ),
+                None => {}
+            }
+            specs.push(spec);
+        }
+        setup.add_networks(old, new, plan.networks, &specs, &replaced)?;
+        for config in plan.configs {
+            setup.step(
+                format!("config {}: create", config.name),
+                create_file(Kind::Config, config),
+            );
+        }
+        setup.add_volumes(old, new, &moving, &specs);
+        for spec in specs {
+            let text = format!("service {}: create", spec.name);
+            setup.step(
+                text,
+                Verb::CreateService(CreateService { spec: Some(spec) }),
+            );
+        }
+        setup.labels = plan.labels;
+        setup.secrets = plan.secrets;
+        Ok(setup)
+    }
+
+    fn step(&mut self, text: String, verb: Verb) {
+        self.steps.push(Step { text, verb });
+    }
+
+    fn refuse(&mut self, message: String, hint: impl Into<String>) {
+        self.findings
+            .refusals
+            .push(Error::precondition(message).hint(hint));
+    }
+
+    fn check_managers(&mut self, new: &NewSwarm) {
+        for node in new.nodes.iter().filter(|_| new.level < STANDBY_LEVEL) {
+            if node
+                .manager
+                .as_ref()
+                .is_some_and(|m| m.level < STANDBY_LEVEL)
+            {
+                self.refuse(
+                    format!(
+                        "manager {} is down or has an older version",
+                        node.hostname()
+                    ),
+                    "an older manager would start the new tasks too early: upgrade it first",
+                );
+            }
+        }
+    }
+
+    /// Checks that the service is at rest, and that Docker can tell when its containers have ended.
+    fn check_old(&mut self, old: &OldSwarm, service: &OldService) {
+        let name = &service.name;
+        let update = text(old.listed(service), "/UpdateStatus/State");
+        if service.activity == Activity::Active && matches!(update, "updating" | "rollback_started")
+        {
+            self.refuse(
+                format!("service {name} is being updated"),
+                "wait until the update has ended",
+            );
+        }
+        let mut unended = tasks_of(&service.id, &old.tasks).filter(|task| !has_ended(task));
+        if old::is_job(&service.spec) {
+            if unended.next().is_some() {
+                self.refuse(
+                    format!("job {name} is running"),
+                    "wait until it has ended, or remove it",
+                );
+            }
+            return;
+        }
+        let nodes: BTreeSet<&str> = unended.map(|task| text(task, "/NodeID")).collect();
+        let lost = nodes
+            .into_iter()
+            .find(|id| !old.node(id).is_null() && !old.is_up(id));
+        if let (Some(id), Some(claim)) = (lost, service.claims.first()) {
+            let host = old.hostname(id);
+            self.refuse(
+                format!("{host} is down in the Docker Swarm, and a task of {name} there may still use {claim}"),
+                format!("bring it back, or make sure that it is off: docker node rm --force {host}"),
+            );
+        }
+        if service.activity == Activity::Active && service.record.running() == 0 {
+            self.findings.warnings.push(format!(
+                "service {name} has no running task in the Docker Swarm, so it is started but not verified"
+            ));
+        }
+    }
+
+    /// Returns the spec with which the service is created: on standby, and on the hosts that it needs.
+    fn add_member(
+        &mut self,
+        old: &OldSwarm,
+        new: &'a NewSwarm,
+        service: &'a OldService,
+        mut spec: ServiceSpec,
+    ) -> ServiceSpec {
+        spec.labels.insert(LABEL.into(), "pending".into());
+        spec.labels.insert(STANDBY_LABEL.into(), "true".into());
+        self.keep_ports(old, new, service, &mut spec);
+        if service.activity == Activity::Dormant {
+            self.keep_dormant(&mut spec);
+        }
+        let is_global = spec.is_global();
+        let placement = spec
+            .task
+            .get_or_insert_default()
+            .placement
+            .get_or_insert_default();
+        for constraint in &mut placement.constraints {
+            let mut nodes = old.objects.nodes.iter();
+            if constraint.trim_start().starts_with("node.id")
+                && let Some(node) = nodes.find(|node| constraint.contains(text(node, "/ID")))
+                && let Some(same) = same_host(node, &new.nodes)
+            {
+                *constraint = constraint.replace(text(node, "/ID"), same.id());
+            }
+        }
+        let constraints = placement.constraints.clone();
+        let hosts = self.hosts(old, new, service, &constraints);
+        if !hosts.is_empty() && !is_global {
+            let allowed = hosts.iter().map(|node| node.id()).collect();
+            placement
+                .constraints
+                .extend(only_on(&allowed, new.nodes.iter().map(|node| node.id())));
+        }
+        self.members.push(Member {
+            old: service,
+            constraints,
+            hosts,
+        });
+        spec
+    }
+
+    /// Keeps the ports that Docker has assigned, and warns of hosts at which they stop answering.
+    fn keep_ports(
+        &mut self,
+        old: &OldSwarm,
+        new: &NewSwarm,
+        service: &OldService,
+        spec: &mut ServiceSpec,
+    ) {
+        let ports = spec
+            .endpoint
+            .iter_mut()
+            .flat_map(|endpoint| &mut endpoint.ports);
+        let mut assigned = items(old.listed(service), "/Endpoint/Ports").collect::<Vec<_>>();
+        let number = |port: &serde_json::Value, key| u32::try_from(port.get(key)?.as_u64()?).ok();
+        let mut ports: Vec<_> = ports
+            .filter(|port| port.mode() == PortMode::Ingress)
+            .collect();
+        // Ports with a number come first, so that no other one gets theirs.
+        ports.sort_by_key(|port| port.published_port == 0);
+        for port in &mut ports {
+            let position = assigned.iter().position(|other| {
+                text(other, "/PublishMode") != "host"
+                    && port
+                        .protocol()
+                        .as_str_name()
+                        .ends_with(&text(other, "/Protocol").to_uppercase())
+                    && number(other, "TargetPort") == Some(port.target_port)
+                    && (port.published_port == 0
+                        || number(other, "PublishedPort") == Some(port.published_port))
+            });
+            if let Some(position) = position {
+                port.published_port =
+                    number(assigned.remove(position), "PublishedPort").unwrap_or(0);
+            }
+        }
+        let absent =
+            old.objects.nodes.iter().filter(|node| {
+                old.is_up(text(node, "/ID")) && same_host(node, &new.nodes).is_none()
+            });
+        let absent: Vec<&str> = absent
+            .map(|node| text(node, "/Description/Hostname"))
+            .collect();
+        if !absent.is_empty() && (!ports.is_empty() || service.record.replicas.is_none()) {
+            self.findings.warnings.push(format!(
+                "service {} will neither run nor answer on hosts that have not joined this swarm: {}",
+                service.name,
+                absent.join(", ")
+            ));
+        }
+    }
+
+    /// Keeps a service that has finished from running again.
+    fn keep_dormant(&mut self, spec: &mut ServiceSpec) {
+        let name = &spec.name;
+        let warning = match &mut spec.mode {
+            Some(Mode::Replicated(replicated)) if replicated.replicas == 0 => return,
+            Some(Mode::Replicated(replicated)) => {
+                let replicas = std::mem::take(&mut replicated.replicas);
+                format!(
+                    "service {name} has ended, and gets 0 replicas; to run it again: skep service scale {name}={replicas}"
+                )
+            }
+            _ => {
+                spec.stopped = true;
+                format!(
+                    "service {name} does not run now, and is created stopped; to run it: skep service start {name}"
+                )
+            }
+        };
+        self.findings.warnings.push(warning);
+    }
+
+    /// Returns the nodes on which the service has to stay, and checks that it can run there.
+    fn hosts(
+        &mut self,
+        old: &OldSwarm,
+        new: &'a NewSwarm,
+        service: &OldService,
+        constraints: &[String],
+    ) -> Vec<&'a Node> {
+        let Some(claim) = service
+            .host_claim()
+            .filter(|_| service.activity != Activity::Dormant)
+        else {
+            return Vec::new();
+        };
+        let mut hosts = Vec::new();
+        for id in service.record.nodes() {
+            let host = old.hostname(id);
+            let (problem, hint) = match same_host(old.node(id), &new.nodes) {
+                None => (
+                    "has not joined this swarm".to_owned(),
+                    "skep swarm join-token worker says how it joins".to_owned(),
+                ),
+                Some(node)
+                    if node.state() != NodeState::Ready
+                        || node.availability() != Availability::Active =>
+                {
+                    (
+                        "takes no tasks in this swarm".to_owned(),
+                        format!("skep explain {} says why", node.hostname()),
+                    )
+                }
+                Some(node) => match unmet_role(constraints, node) {
+                    Some(constraint) => (
+                        format!("does not meet {constraint} in this swarm"),
+                        "give the host the same role in both swarms, or change the constraint"
+                            .to_owned(),
+                    ),
+                    None => {
+                        hosts.push(node);
+                        continue;
+                    }
+                },
+            };
+            self.refuse(
+                format!(
+                    "service {} uses {claim} on {host}, which {problem}",
+                    service.name
+                ),
+                hint,
+            );
+        }
+        hosts
+    }
+
+    /// Creates the missing networks, and replaces unused ones that overlap the Docker Swarm's.
+    fn add_networks(
+        &mut self,
+        old: &OldSwarm,
+        new: &NewSwarm,
+        mut wanted: Vec<NetworkSpec>,
+        specs: &[ServiceSpec],
+        replaced: &BTreeSet<&str>,
+    ) -> Result<()> {
+        if specs.iter().any(uses_ingress) {
+            let existing = new.networks.iter().find(|network| network.is_ingress());
+            wanted.push(
+                existing
+                    .and_then(|n| n.spec.clone())
+                    .unwrap_or_else(|| NetworkSpec {
+                        name: "ingress".into(),
+                        ingress: true,
+                        ipv6: true,
+                        ..NetworkSpec::default()
+                    }),
+            );
+        }
+        let mut subnets = Subnets::new(&old.objects.networks, new);
+        for mut spec in wanted {
+            let name = spec.name.clone();
+            let mut networks = new.networks.iter();
+            if let Some(existing) = networks.find(|n| n.name().eq_ignore_ascii_case(&name)) {
+                if !subnets.collides(existing) || self.kept_subnets.contains(&name) {
+                    continue;
+                }
+                let mut staying = new.services.iter().filter(|s| !replaced.contains(s.id()));
+                if let Some(user) = staying.find(|service| uses(service, existing)) {
+                    let message = format!(
+                        "network {name} overlaps a network of the Docker Swarm, which may then be unable to start tasks and to take services back"
+                    );
+                    let hint = format!(
+                        "the takeover replaces the network once nothing uses it; service {} does",
+                        user.name()
+                    );
+                    self.findings
+                        .risks
+                        .push(Error::precondition(message).hint(hint));
+                    continue;
+                }
+                let remove = RemoveNetwork {
+                    network: existing.id().to_owned(),
+                };
+                let text = format!(
+                    "network {name}: remove, because its subnet overlaps one of the Docker Swarm"
+                );
+                self.step(text, Verb::RemoveNetwork(remove));
+                spec.subnets.clear();
+            }
+            subnets.assign(&mut spec)?;
+            let ranges: Vec<&str> = spec.subnets.iter().map(|s| s.subnet.as_str()).collect();
+            let text = format!("network {name}: create with {}", ranges.join(" and "));
+            self.step(
+                text,
+                Verb::CreateNetwork(CreateNetwork { spec: Some(spec) }),
+            );
+        }
+        if !self.kept_subnets.is_empty() {
+            self.findings.warnings.push(format!(
+                "the subnet of network {} cannot be in both swarms at once, so the new containers are prepared only after the old ones have stopped, which takes longer",
+                self.kept_subnets.join(", ")
+            ));
+        }
+        Ok(())
+    }
+
+    fn add_volumes(
+        &mut self,
+        old: &OldSwarm,
+        new: &NewSwarm,
+        moving: &[&OldService],
+        specs: &[ServiceSpec],
+    ) {
+        let tasks: Vec<_> = moving.iter().flat_map(|s| old::recorded_tasks(s)).collect();
+        let specs: Vec<&ServiceSpec> = specs.iter().collect();
+        for used in locate(&specs, &old.objects, &tasks, &new.nodes, &new.volumes) {
+            match used.step {
+                VolumeStep::Adopt { node_id, node } => {
+                    let text = format!("volume {}: adopt on {node}", used.name);
+                    let adopt = AdoptVolume {
+                        node: node_id,
+                        stack: used.stack,
+                    };
+                    let change = ChangeVolume {
+                        name: used.name,
+                        action: Some(Action::Adopt(adopt)),
+                    };
+                    self.step(text, Verb::ChangeVolume(change));
+                }
+                VolumeStep::Known => {}
+                VolumeStep::Obstacle(why) => {
+                    let message = format!(
+                        "service {} would start without its data: {why}",
+                        used.service
+                    );
+                    self.findings.refusals.push(Error::precondition(message));
+                }
+            }
+        }
+    }
+}
+
+pub fn create_file(kind: Kind, spec: FileSpec) -> Verb {
+    Verb::CreateFile(CreateFile {
+        kind: kind.into(),
+        spec: Some(spec),
+    })
+}
+
+/// Returns a constraint on the role that the node does not meet.
+fn unmet_role<'a>(constraints: &'a [String], node: &Node) -> Option<&'a String> {
+    let unmet = match node.role() {
+        Role::Manager => ["node.role==worker", "node.role!=manager"],
+        Role::Worker => ["node.role==manager", "node.role!=worker"],
+    };
+    let mut constraints = constraints.iter();
+    constraints.find(|c| unmet.contains(&c.replace(' ', "").to_lowercase().as_str()))
+}
+
+fn uses_ingress(spec: &ServiceSpec) -> bool {
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    ports.any(|port| port.mode() == PortMode::Ingress)
+}
+
+fn uses(service: &Service, network: &Network) -> bool {
+    service.spec.as_ref().is_some_and(|spec| {
+        let mut attached = spec.task.iter().flat_map(|task| &task.networks);
+        (network.is_ingress() && uses_ingress(spec)) || attached.any(|a| a.network == network.id())
+    })
+}

@@ -1,0 +1,389 @@
+//! Finds the hosts that have the volumes of a Docker Swarm's services, from where their tasks run or
+//! last ran, and the nodes of this swarm that are the same hosts.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use skep_proto::names::STACK_LABEL;
+use skep_proto::objects::Identified;
+use skep_proto::template::{self, Facts};
+use skep_proto::v1::{Mount, MountType, Node, NodeState, Service, ServiceSpec, SwarmVolume};
+use skep_proto::volumes::is_shared;
+use skep_proto::{Error, Result};
+
+use super::plan::{DockerObjects, text};
+
+/// Label of an imported service that would start without its data, with the names of these volumes.
+pub const MISSING_LABEL: &str = "io.skep.import.missing-volumes";
+
+/// Refuses to start a service whose volumes the import could not adopt.
+pub fn check_start(service: &Service) -> Result<()> {
+    let labels = service.spec.as_ref().map(|spec| &spec.labels);
+    let missing = labels.and_then(|labels| labels.get(MISSING_LABEL));
+    let Some(volumes) = missing.filter(|_| service.is_stopped()) else {
+        return Ok(());
+    };
+    let name = service.name();
+    Err(Error::precondition(format!(
+        "service {name} would start without its data: the import could not adopt {volumes}"
+    ))
+    .hint(format!(
+        "repeat skep import, which says why; to start it anyway: skep service update --label-rm \
+         {MISSING_LABEL} {name}"
+    )))
+}
+
+/// A volume that a service of the Docker Swarm has used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsedVolume {
+    pub name: String,
+    pub service: String,
+    pub stack: String,
+    /// Whether a task of the Docker Swarm is running with it mounted for writing.
+    pub is_written: bool,
+    pub step: Step,
+}
+
+/// Step of the import for a volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Records that this node has the data.
+    Adopt { node_id: String, node: String },
+    /// Nothing: this swarm knows the copy, or another service's step adopts it.
+    Known,
+    /// The service would not get its data, for this reason.
+    Obstacle(String),
+}
+
+/// The task of the Docker Swarm that used a volume last.
+struct LastUse<'a> {
+    spec: &'a ServiceSpec,
+    mount: &'a Mount,
+    task: &'a Value,
+    name: String,
+}
+
+/// Returns the volumes of `specs` that have a single copy, with the step for each.
+pub fn locate(
+    specs: &[&ServiceSpec],
+    there: &DockerObjects,
+    tasks: &[Value],
+    nodes: &[Node],
+    records: &[SwarmVolume],
+) -> Vec<UsedVolume> {
+    let uses = specs.iter().flat_map(|spec| last_uses(spec, there, tasks));
+    let mut uses: Vec<LastUse<'_>> = uses.collect();
+    // Where services have used one name on different hosts, a running writer has the data.
+    uses.sort_by_key(|used| {
+        let rank = (used.spec.is_job(), used.mount.read_only);
+        (rank, Reverse(recency(used.task)))
+    });
+    let current = records.iter().filter_map(|record| {
+        let copy = record.current()?;
+        Some((
+            record.name.clone(),
+            (copy.node_id.as_str(), copy.hostname.as_str()),
+        ))
+    });
+    let mut current: BTreeMap<String, (&str, &str)> = current.collect();
+    let mut found = Vec::new();
+    for used in uses {
+        let name = &used.name;
+        let step = match node_of(&used, there, nodes) {
+            Err(why) => Step::Obstacle(why),
+            Ok(node) => match current.get(name) {
+                Some((id, _)) if *id == node.id() => Step::Known,
+                Some((_, other)) => Step::Obstacle(format!(
+                    "its volume {name} is on {host}, but this swarm uses the one on {other}; skep \
+                     volume recover --from {host} {name} changes that",
+                    host = node.hostname()
+                )),
+                None => {
+                    current.insert(name.clone(), (node.id(), node.hostname()));
+                    Step::Adopt {
+                        node_id: node.id().to_owned(),
+                        node: node.hostname().to_owned(),
+                    }
+                }
+            },
+        };
+        found.push(UsedVolume {
+            service: used.spec.name.clone(),
+            stack: used
+                .spec
+                .labels
+                .get(STACK_LABEL)
+                .cloned()
+                .unwrap_or_default(),
+            is_written: is_running(used.task) && !used.mount.read_only,
+            name: used.name,
+            step,
+        });
+    }
+    found.sort_by(|a, b| a.name.cmp(&b.name));
+    found
+}
+
+/// Returns the last use of each single-copy volume of a service.
+fn last_uses<'a>(
+    spec: &'a ServiceSpec,
+    there: &DockerObjects,
+    tasks: &'a [Value],
+) -> Vec<LastUse<'a>> {
+    let mut services = there.services.iter();
+    let Some(old) = services.find(|s| text(s, "/Spec/Name").eq_ignore_ascii_case(&spec.name))
+    else {
+        return Vec::new();
+    };
+    let has_started = |task: &&Value| {
+        text(task, "/ServiceID") == text(old, "/ID")
+            && !text(task, "/Status/ContainerStatus/ContainerID").is_empty()
+    };
+    let mut tasks: Vec<&Value> = tasks.iter().filter(has_started).collect();
+    tasks.sort_by_key(|task| recency(task));
+    let mounts = spec.containers().flat_map(|container| &container.mounts);
+    let mut uses = BTreeMap::new();
+    for mount in mounts.filter(|mount| is_single(spec, mount)) {
+        for task in tasks.iter().filter(|task| has_mount(task, &mount.source)) {
+            if let Ok(name) = template::expand_name(&mount.source, &facts(spec, old, task)) {
+                let used = LastUse {
+                    spec,
+                    mount,
+                    task,
+                    name: name.clone(),
+                };
+                uses.insert(name, used);
+            }
+        }
+    }
+    uses.into_values().collect()
+}
+
+/// Whether the mount is of a named volume whose data is on one host.
+fn is_single(spec: &ServiceSpec, mount: &Mount) -> bool {
+    let has = |words: &[&str]| has_placeholder(mount, words);
+    let is_alone = spec.replicas() <= 1 && spec.max_concurrent() <= 1;
+    mount.r#type() == MountType::Volume
+        && !mount.source.is_empty()
+        && !is_shared(&mount.volume_driver, &mount.volume_options)
+        && !spec.is_global()
+        && !has(&[".Task.ID", ".Task.Name", ".Node"])
+        && (is_alone || has(&[".Task.Slot"]))
+}
+
+fn has_placeholder(mount: &Mount, words: &[&str]) -> bool {
+    template::has_any(&mount.source) && words.iter().any(|word| mount.source.contains(word))
+}
+
+fn has_mount(task: &Value, source: &str) -> bool {
+    let mounts = task.pointer("/Spec/ContainerSpec/Mounts");
+    let mut mounts = mounts.and_then(Value::as_array).into_iter().flatten();
+    mounts.any(|mount| text(mount, "/Source") == source)
+}
+
+fn facts(spec: &ServiceSpec, old: &Value, task: &Value) -> Facts {
+    Facts {
+        service_id: text(old, "/ID").to_owned(),
+        service_name: spec.name.clone(),
+        service_labels: spec.labels.clone(),
+        slot: slot(task).to_string(),
+        ..Facts::default()
+    }
+}
+
+fn slot(task: &Value) -> u64 {
+    task.get("Slot").and_then(Value::as_u64).unwrap_or(0)
+}
+
+/// Whether the task runs. One that was replaced because its node is down does not count.
+fn is_running(task: &Value) -> bool {
+    text(task, "/Status/State") == "running" && text(task, "/DesiredState") != "shutdown"
+}
+
+fn recency(task: &Value) -> (bool, &str) {
+    (is_running(task), text(task, "/CreatedAt"))
+}
+
+/// Returns the node that is the host of the task, or why the service cannot use the volume there.
+fn node_of<'a>(
+    used: &LastUse<'_>,
+    there: &DockerObjects,
+    nodes: &'a [Node],
+) -> Result<&'a Node, String> {
+    let (name, id) = (&used.name, text(used.task, "/NodeID"));
+    let Some(old) = there.nodes.iter().find(|node| text(node, "/ID") == id) else {
+        return Err(format!(
+            "its volume {name} is on a host that has left the Docker Swarm"
+        ));
+    };
+    let host = text(old, "/Description/Hostname");
+    if has_placeholder(used.mount, &[".Service.ID"]) {
+        return Err(format!(
+            "its volume {name} on {host} is named after the service's id, which changes; put the \
+             name itself in the mount"
+        ));
+    }
+    let (slot, replicas) = (slot(used.task), used.spec.replicas());
+    if has_placeholder(used.mount, &[".Task.Slot"])
+        && is_running(used.task)
+        && (1..slot).contains(&replicas)
+    {
+        return Err(format!(
+            "its volume {name} on {host} belongs to slot {slot}, but here its slots are 1 to {replicas}"
+        ));
+    }
+    same_host(old, nodes).ok_or_else(|| {
+        format!(
+            "its volume {name} is on {host}, which has not joined this swarm; import again once it has"
+        )
+    })
+}
+
+/// Returns the node of this swarm that is the same host as `old`, a node of the Docker Swarm.
+pub fn same_host<'a>(old: &Value, nodes: &'a [Node]) -> Option<&'a Node> {
+    let host = text(old, "/Description/Hostname");
+    let manager = text(old, "/ManagerStatus/Addr").rsplit_once(':');
+    let addresses = [text(old, "/Status/Addr"), manager.map_or("", |(ip, _)| ip)];
+    let likeness = |node: &Node| {
+        let address = node.status.as_ref().map_or("", |status| &status.addr);
+        let is_specific = !["", "0.0.0.0", "127.0.0.1"].contains(&address);
+        (
+            node.hostname().eq_ignore_ascii_case(host),
+            is_specific && addresses.contains(&address),
+        )
+    };
+    let same = nodes.iter().filter(|node| likeness(node) != (false, false));
+    same.max_by_key(|node| (likeness(node), node.state() != NodeState::Down))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use skep_proto::v1::service_spec::Mode;
+    use skep_proto::v1::{
+        ContainerSpec, Meta, NodeDescription, NodeStatus, Replicated, TaskSpec, VolumeCopy,
+    };
+
+    use super::*;
+
+    fn spec(name: &str, replicas: u64, mount: &str) -> ServiceSpec {
+        let container = ContainerSpec {
+            mounts: vec![skep_compose::parse::mount(&format!("target=/d,source={mount}")).unwrap()],
+            ..ContainerSpec::default()
+        };
+        ServiceSpec {
+            name: name.into(),
+            mode: Some(Mode::Replicated(Replicated { replicas })),
+            task: Some(TaskSpec {
+                container: Some(container),
+                ..TaskSpec::default()
+            }),
+            ..ServiceSpec::default()
+        }
+    }
+
+    fn task(spec: &ServiceSpec, slot: u64, host: &str, state: &str, day: u8) -> Value {
+        let source = &spec.container().unwrap().mounts[0].source;
+        let container = if state == "rejected" { "" } else { "c1" };
+        json!({
+            "ServiceID": spec.name, "Slot": slot, "NodeID": host, "DesiredState": state,
+            "CreatedAt": format!("2026-01-0{day}T00:00:00Z"),
+            "Spec": {"ContainerSpec": {"Mounts": [{"Source": source}]}},
+            "Status": {"State": state, "ContainerStatus": {"ContainerID": container}},
+        })
+    }
+
+    /// Returns the steps as text. Host `a` has joined under its name, `b` as `bee`, `c` not at all.
+    fn steps(specs: &[&ServiceSpec], tasks: &[Value], records: &[SwarmVolume]) -> Vec<String> {
+        let old = |(name, addr)| json!({"ID": name, "Description": {"Hostname": name}, "Status": {"Addr": addr}});
+        let service = |spec: &&ServiceSpec| json!({"ID": spec.name, "Spec": {"Name": spec.name}});
+        let there = DockerObjects {
+            services: specs.iter().map(service).collect(),
+            nodes: [("a", "10.0.0.1"), ("b", "10.0.0.2"), ("c", "10.0.0.3")]
+                .map(old)
+                .into(),
+            ..DockerObjects::default()
+        };
+        let nodes = [("A", "10.9.0.1"), ("bee", "10.0.0.2")].map(|(name, addr)| Node {
+            meta: Some(Meta {
+                id: name.into(),
+                ..Meta::default()
+            }),
+            description: Some(NodeDescription {
+                hostname: name.into(),
+                ..NodeDescription::default()
+            }),
+            status: Some(NodeStatus {
+                addr: addr.into(),
+                ..NodeStatus::default()
+            }),
+            ..Node::default()
+        });
+        let found = locate(specs, &there, tasks, &nodes, records).into_iter();
+        let line = |used: UsedVolume| match used.step {
+            Step::Adopt { node, .. } => format!("{} on {node}", used.name),
+            Step::Known => format!("{} known", used.name),
+            Step::Obstacle(why) => format!("{}: {why}", used.service),
+        };
+        found.map(line).collect()
+    }
+
+    #[test]
+    fn a_volume_is_adopted_where_the_last_container_of_its_slot_ran() {
+        let db = spec("db", 3, "db-{{.Task.Slot}}");
+        let tasks = [
+            task(&db, 1, "a", "running", 1),
+            task(&db, 1, "b", "failed", 2),
+            task(&db, 2, "a", "shutdown", 1),
+            task(&db, 2, "b", "shutdown", 2),
+            task(&db, 2, "a", "rejected", 3),
+            task(&db, 3, "c", "running", 1),
+            task(&db, 5, "a", "running", 1),
+        ];
+        let steps = steps(&[&db], &tasks, &[]);
+        assert_eq!(steps[..2], ["db-1 on A", "db-2 on bee"]);
+        assert!(
+            steps[2].contains("db-3 is on c, which has not joined"),
+            "{steps:?}"
+        );
+        assert!(steps[3].contains("belongs to slot 5"), "{steps:?}");
+    }
+
+    #[test]
+    fn volumes_without_a_single_copy_are_not_adopted() {
+        for spec in [
+            spec("web", 2, "cache"),
+            spec("nfs", 1, "share,volume-opt=device=:/export"),
+            spec("far", 1, "disk,volume-driver=rbd"),
+            spec("tmp", 1, "tmp-{{.Task.ID}}"),
+        ] {
+            let steps = steps(&[&spec], &[task(&spec, 1, "a", "running", 1)], &[]);
+            assert!(steps.is_empty(), "{steps:?}");
+        }
+    }
+
+    #[test]
+    fn a_service_is_not_given_the_copy_of_another_host() {
+        let (db, dump) = (spec("db", 1, "data"), spec("dump", 1, "data,ro"));
+        let tasks = [
+            task(&db, 1, "a", "running", 1),
+            task(&dump, 1, "b", "running", 2),
+        ];
+        let both = steps(&[&dump, &db], &tasks, &[]);
+        assert_eq!(both[0], "data on A");
+        assert!(
+            both[1].starts_with("dump: its volume data is on bee, but"),
+            "{both:?}"
+        );
+        let record = SwarmVolume {
+            name: "data".into(),
+            copies: vec![VolumeCopy {
+                node_id: "A".into(),
+                ..VolumeCopy::default()
+            }],
+            ..SwarmVolume::default()
+        };
+        assert_eq!(steps(&[&db], &tasks, &[record]), ["data known"]);
+    }
+}

@@ -1,0 +1,399 @@
+//! JSON of the swarm itself, as for `skep swarm inspect`.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use skep_proto::names::Words;
+use skep_proto::objects::Identified;
+use skep_proto::v1;
+use x509_parser::pem::Pem;
+
+use super::mount::Driver;
+use super::moves::Rebalance;
+use super::{BackupSchedule, BackupStatus, ConversionError, Head, View, if_set, is_default};
+
+/// The swarm object, without its private keys.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Cluster {
+    #[serde(flatten)]
+    head: Head,
+    spec: ClusterSpec,
+    #[serde(rename = "TLSInfo")]
+    tls_info: TlsInfo,
+    root_rotation_in_progress: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup_status: Option<BackupStatus>,
+    #[serde(flatten, skip_serializing_if = "Option::is_none")]
+    addressing: Option<Addressing>,
+    /// Absent where Docker omits them, as in `/info`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    join_tokens: Option<JoinTokens>,
+}
+
+/// Address pools of networks, and the port for overlay traffic; only in Docker's API.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Addressing {
+    /// Address pools for networks' subnets; null if there are none.
+    default_addr_pool: Option<Vec<String>>,
+    subnet_size: u32,
+    data_path_port: u32,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct JoinTokens {
+    worker: String,
+    manager: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct ClusterSpec {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    labels: BTreeMap<String, String>,
+    orchestration: Orchestration,
+    /// Raft settings of Docker Swarm; only in Docker's API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    raft: Option<Raft>,
+    dispatcher: Dispatcher,
+    #[serde(rename = "CAConfig")]
+    ca_config: CaConfig,
+    task_defaults: TaskDefaults,
+    encryption_config: EncryptionConfig,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    placement: Option<Placement>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    rebalance: Option<Rebalance>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    backup: Option<BackupSchedule>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    forget_nodes_after: Option<i64>,
+}
+
+/// Scheduling defaults of the swarm.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Placement {
+    strategy: &'static str,
+    preemption: bool,
+    ignore_volumes: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Orchestration {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task_history_retention_limit: Option<i64>,
+}
+
+/// Swarm's Raft settings. They are stored for clients that read them back, but have no effect,
+/// because Skep's managers have their own timers and snapshots. 0 or an absent value means Swarm's
+/// default.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Raft {
+    snapshot_interval: u64,
+    keep_old_snapshots: u64,
+    log_entries_for_slow_followers: u64,
+    election_tick: u64,
+    heartbeat_tick: u64,
+}
+
+impl From<&v1::RaftSettings> for Raft {
+    fn from(stored: &v1::RaftSettings) -> Self {
+        let default = Self::default();
+        let or = |stored, default| if stored == 0 { default } else { stored };
+        Self {
+            snapshot_interval: or(stored.snapshot_interval, default.snapshot_interval),
+            keep_old_snapshots: stored.keep_old_snapshots,
+            log_entries_for_slow_followers: or(
+                stored.log_entries_for_slow_followers,
+                default.log_entries_for_slow_followers,
+            ),
+            election_tick: or(stored.election_tick, default.election_tick),
+            heartbeat_tick: or(stored.heartbeat_tick, default.heartbeat_tick),
+        }
+    }
+}
+
+impl Raft {
+    /// Returns the Raft settings that differ from the defaults.
+    fn changed(&self) -> Option<v1::RaftSettings> {
+        let default = Self::default();
+        let changed = |value, default| if value == default { 0 } else { value };
+        if_set(v1::RaftSettings {
+            snapshot_interval: changed(self.snapshot_interval, default.snapshot_interval),
+            keep_old_snapshots: self.keep_old_snapshots,
+            log_entries_for_slow_followers: changed(
+                self.log_entries_for_slow_followers,
+                default.log_entries_for_slow_followers,
+            ),
+            election_tick: changed(self.election_tick, default.election_tick),
+            heartbeat_tick: changed(self.heartbeat_tick, default.heartbeat_tick),
+        })
+    }
+}
+
+impl Default for Raft {
+    fn default() -> Self {
+        Self {
+            snapshot_interval: 10_000,
+            keep_old_snapshots: 0,
+            log_entries_for_slow_followers: 500,
+            election_tick: 10,
+            heartbeat_tick: 1,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Dispatcher {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    heartbeat_period: Option<i64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct CaConfig {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node_cert_expiry: Option<i64>,
+    #[serde(rename = "ExternalCAs", skip_serializing_if = "is_default")]
+    external_cas: Vec<serde_json::Value>,
+    #[serde(rename = "SigningCACert", skip_serializing_if = "is_default")]
+    signing_ca_cert: String,
+    #[serde(rename = "SigningCAKey", skip_serializing)]
+    signing_ca_key: Key,
+    #[serde(skip_serializing_if = "is_default")]
+    force_rotate: u64,
+}
+
+/// Private key; never serialized, and redacted in debug output.
+#[derive(Clone, Default, PartialEq, Deserialize)]
+#[serde(transparent)]
+struct Key(String);
+
+impl std::fmt::Debug for Key {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Key")
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TaskDefaults {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log_driver: Option<Driver>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct EncryptionConfig {
+    auto_lock_managers: bool,
+}
+
+/// Root certificate; in Docker's API with its subject and public key, in DER as base64.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub(super) struct TlsInfo {
+    #[serde(rename = "TrustRoot", skip_serializing_if = "Option::is_none")]
+    trust_root: Option<String>,
+    #[serde(rename = "CertIssuerSubject", skip_serializing_if = "is_default")]
+    subject: String,
+    #[serde(rename = "CertIssuerPublicKey", skip_serializing_if = "is_default")]
+    public_key: String,
+}
+
+impl TlsInfo {
+    fn new(root_pem: &[u8], view: View) -> Self {
+        let mut info = Self {
+            trust_root: view.always(String::from_utf8_lossy(root_pem).into_owned()),
+            ..Self::default()
+        };
+        if view == View::Inspect {
+            return info;
+        }
+        let first = Pem::iter_from_buffer(root_pem).next();
+        if let Some(Ok(pem)) = first
+            && let Ok(root) = pem.parse_x509()
+        {
+            info.subject = STANDARD.encode(root.subject().as_raw());
+            info.public_key = STANDARD.encode(root.public_key().raw);
+        }
+        info
+    }
+
+    /// Returns the root that a node trusts, as far as the swarm knows: the current one, or during a
+    /// rotation, until the node renews its certificate, the previous one.
+    pub fn of_node(node: &v1::Node, root: &v1::RootCa) -> Self {
+        if node.cert_trust == root.trust_digest() {
+            Self::new(&root.cert_pem, View::Api)
+        } else if root.previous_pem.is_empty() {
+            Self::default()
+        } else {
+            Self::new(&root.previous_pem, View::Api)
+        }
+    }
+}
+
+impl ClusterSpec {
+    pub fn new(spec: &v1::ClusterSpec, view: View) -> Self {
+        let force_rotate = match view {
+            View::Api => spec.forced_rotation,
+            View::Inspect => 0,
+        };
+        let raft = spec.raft.as_ref().map(Into::into).unwrap_or_default();
+        let placement = Placement {
+            strategy: match spec.strategy() {
+                v1::PlacementStrategy::Unspecified => v1::PlacementStrategy::Spread.word(),
+                strategy => strategy.word(),
+            },
+            preemption: spec.preemption,
+            ignore_volumes: spec.ignore_volumes,
+        };
+        Self {
+            name: view.always(spec.name.clone()),
+            labels: spec.labels.clone(),
+            orchestration: Orchestration {
+                task_history_retention_limit: spec.task_history_limit,
+            },
+            raft: (view == View::Api).then_some(raft),
+            dispatcher: Dispatcher {
+                heartbeat_period: spec.heartbeat_period_ns.and_then(|ns| view.always(ns)),
+            },
+            ca_config: CaConfig {
+                node_cert_expiry: spec.node_cert_expiry_ns.and_then(|ns| view.always(ns)),
+                force_rotate,
+                ..CaConfig::default()
+            },
+            task_defaults: TaskDefaults {
+                log_driver: spec.log_driver.as_ref().map(Into::into),
+            },
+            encryption_config: EncryptionConfig {
+                auto_lock_managers: spec.autolock,
+            },
+            placement: view.further(Some(placement)),
+            rebalance: view.further(spec.rebalance.as_ref().map(Into::into)),
+            backup: view.further(spec.backup.as_ref().map(Into::into)),
+            forget_nodes_after: view.further(if_set(spec.forget_nodes_after_ns)),
+        }
+    }
+
+    /// Returns the root CA rotation that the spec requests by a root certificate that is not the
+    /// swarm's, by a key, or by a changed `ForceRotate` counter.
+    pub fn rotation(&self, cluster: &v1::Cluster) -> Option<v1::RotateRootCa> {
+        let config = &self.ca_config;
+        let own = cluster
+            .root_ca
+            .as_ref()
+            .map(|root| root.cert_pem.as_slice());
+        let given = config.signing_ca_cert.trim().as_bytes();
+        let is_new = !given.is_empty() && own.map(<[u8]>::trim_ascii) != Some(given);
+        if is_new || !config.signing_ca_key.0.is_empty() {
+            return Some(v1::RotateRootCa {
+                ca_cert: config.signing_ca_cert.clone().into(),
+                ca_key: config.signing_ca_key.0.clone().into(),
+                ..v1::RotateRootCa::default()
+            });
+        }
+        let last = cluster.spec.as_ref().map_or(0, |spec| spec.forced_rotation);
+        (config.force_rotate != last).then(v1::RotateRootCa::default)
+    }
+
+    /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks.
+    pub fn over(self, base: v1::ClusterSpec) -> Result<v1::ClusterSpec, ConversionError> {
+        if !self.ca_config.external_cas.is_empty() {
+            return Err(ConversionError::Unsupported("external CAs"));
+        }
+        let log_driver = self.task_defaults.log_driver.map(|driver| v1::LogDriver {
+            name: driver.name,
+            options: driver.options,
+        });
+        let history = self.orchestration.task_history_retention_limit;
+        Ok(v1::ClusterSpec {
+            // The name is optional and cannot be cleared.
+            name: self.name.and_then(if_set).unwrap_or(base.name),
+            labels: self.labels,
+            task_history_limit: history.or(base.task_history_limit),
+            // Docker treats 0 as unset.
+            heartbeat_period_ns: (self.dispatcher.heartbeat_period)
+                .and_then(if_set)
+                .or(base.heartbeat_period_ns),
+            node_cert_expiry_ns: (self.ca_config.node_cert_expiry)
+                .and_then(if_set)
+                .or(base.node_cert_expiry_ns),
+            log_driver,
+            autolock: self.encryption_config.auto_lock_managers,
+            forced_rotation: self.ca_config.force_rotate,
+            raft: self.raft.unwrap_or_default().changed(),
+            ..base
+        })
+    }
+}
+
+impl From<&v1::Cluster> for Cluster {
+    /// Converts the swarm object for `inspect`.
+    fn from(cluster: &v1::Cluster) -> Self {
+        Self::new(cluster, View::Inspect).with_tokens(cluster)
+    }
+}
+
+impl Cluster {
+    /// Converts the swarm object without its join tokens.
+    pub fn new(cluster: &v1::Cluster, view: View) -> Self {
+        let root = cluster.root_ca.clone().unwrap_or_default();
+        let spec = cluster.spec.clone().unwrap_or_default();
+        Self {
+            head: Head::new(cluster.meta(), view),
+            spec: ClusterSpec::new(&spec, view),
+            tls_info: TlsInfo::new(&root.cert_pem, view),
+            root_rotation_in_progress: !root.previous_pem.is_empty(),
+            backup_status: view.further(cluster.backup.as_ref().map(Into::into)),
+            addressing: (view == View::Api).then(|| Addressing {
+                default_addr_pool: if_set(spec.address_pools),
+                subnet_size: spec.subnet_bits,
+                data_path_port: spec.data_path_port,
+            }),
+            join_tokens: None,
+        }
+    }
+
+    /// Adds the join tokens.
+    pub(crate) fn with_tokens(self, cluster: &v1::Cluster) -> Self {
+        let tokens = cluster.join_tokens.clone().unwrap_or_default();
+        let join_tokens = Some(JoinTokens {
+            worker: tokens.worker,
+            manager: tokens.manager,
+        });
+        Self {
+            join_tokens,
+            ..self
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::pretty;
+    use super::*;
+
+    #[test]
+    fn the_key_of_the_swarm_is_not_shown() {
+        let cluster = v1::Cluster {
+            root_ca: Some(v1::RootCa {
+                cert_pem: b"CERT".to_vec(),
+                key_pem: b"PRIVATE".to_vec(),
+                ..v1::RootCa::default()
+            }),
+            unlock_key: b"UNLOCK".to_vec(),
+            ..v1::Cluster::default()
+        };
+        let text = pretty(&Cluster::from(&cluster)).unwrap();
+        assert!(text.contains("\"TrustRoot\": \"CERT\""));
+        assert!(!text.contains("PRIVATE") && !text.contains("UNLOCK"));
+    }
+}

@@ -1,0 +1,169 @@
+//! The swarm's objects in the JSON of Docker's API: PascalCase names, durations in nanoseconds,
+//! RFC 3339 times. One file per resource, in both directions where clients may write it.
+//!
+//! One set of types serves Docker's API, `inspect` and templates; [`View`] selects the fields.
+//! When a client of Docker's API writes an object back, fields that this API lacks keep their values.
+//!
+//! Invariant: pure, so that it can be tested against recorded responses, and without fields for
+//! secrets (registry credentials, the CA's key), so that they cannot be printed.
+
+mod attached;
+mod backup;
+pub mod cluster;
+mod companion;
+mod container;
+pub mod defaults;
+mod endpoint;
+mod event;
+#[cfg(test)]
+mod every_field;
+pub mod file;
+mod follow;
+mod form;
+mod generic;
+mod info;
+mod job;
+mod mount;
+mod moves;
+pub mod network;
+pub mod node;
+mod placement;
+mod policy;
+mod privileges;
+#[cfg(test)]
+mod recorded;
+mod reference;
+mod scaling;
+mod service;
+pub mod spec;
+mod task;
+#[cfg(test)]
+mod tests;
+pub mod volume;
+
+use serde::Serialize;
+use skep_proto::v1::Meta;
+use skep_proto::human;
+
+pub use backup::{BackupSchedule, BackupStatus};
+pub use cluster::Cluster;
+pub use event::{Event, action_word};
+pub use file::File;
+pub(crate) use form::Form;
+pub use info::Info;
+pub use network::NetworkIndex;
+pub use node::Node;
+pub use service::Service;
+pub(crate) use service::ServiceStatus;
+pub use spec::ServiceSpec;
+pub use task::{Task, filter_word};
+
+/// Consumer of the JSON, which determines its fields.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum View {
+    /// Clients of Docker's API: only Docker's fields, and unset ones are absent, as with Go's
+    /// `omitempty`.
+    #[default]
+    Api,
+    /// `inspect` and templates: all fields. Many are present even if unset, because a template that
+    /// names an absent one fails.
+    Inspect,
+}
+
+impl View {
+    /// Returns the value of a field that `inspect` always has, and Docker's API only if it is set.
+    fn always<T: Default + PartialEq>(self, value: T) -> Option<T> {
+        match self {
+            Self::Api => if_set(value),
+            Self::Inspect => Some(value),
+        }
+    }
+
+    /// Returns the value of a field that only `inspect` has; `None` for Docker's API.
+    fn further<T>(self, value: Option<T>) -> Option<T> {
+        match self {
+            Self::Api => None,
+            Self::Inspect => value,
+        }
+    }
+}
+
+/// Reason why a client's JSON cannot be converted to an object of the swarm.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ConversionError {
+    #[error("{0}")]
+    Invalid(String),
+    /// Feature of Docker Swarm that Skep does not have.
+    #[error("{0}: this version of Skep does not support that")]
+    Unsupported(&'static str),
+}
+
+impl ConversionError {
+    fn invalid(message: impl Into<String>) -> Self {
+        Self::Invalid(message.into())
+    }
+}
+
+/// Version of an object, or number of a job's run, in Docker's format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Version {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+}
+
+/// JSON fields that all objects have in common.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Head {
+    #[serde(rename = "ID")]
+    id: String,
+    version: Version,
+    created_at: String,
+    updated_at: String,
+}
+
+impl Head {
+    fn new(meta: &Meta, view: View) -> Self {
+        Self {
+            id: meta.id.clone(),
+            version: Version {
+                index: view.always(meta.version),
+            },
+            created_at: human::rfc3339(meta.created_at_ns),
+            updated_at: human::rfc3339(meta.updated_at_ns),
+        }
+    }
+}
+
+/// Formats a time; `None` if there is none.
+fn time(ns: i64) -> Option<String> {
+    (ns != 0).then(|| human::rfc3339(ns))
+}
+
+/// Whether the value is its type's default, which Go omits under `omitempty`.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Returns the value unless it is its type's default.
+fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
+    (!is_default(&value)).then_some(value)
+}
+
+/// Serializes to JSON as `inspect` prints it: four spaces, fields in Docker's order.
+pub fn pretty<T: Serialize>(value: &T) -> skep_proto::Result<String> {
+    let mut bytes = Vec::new();
+    let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
+    let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
+    value
+        .serialize(&mut serializer)
+        .map_err(|e| skep_proto::Error::internal(format!("cannot be written as JSON: {e}")))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Converts to a JSON value.
+pub fn value<T: Serialize>(value: &T) -> skep_proto::Result<serde_json::Value> {
+    serde_json::to_value(value)
+        .map_err(|e| skep_proto::Error::internal(format!("cannot be written as JSON: {e}")))
+}

@@ -1,0 +1,252 @@
+//! Mounts of a container.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use skep_proto::names::Words;
+use skep_proto::v1::{self, MountType};
+
+use super::{ConversionError, View, if_set, is_default};
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Mount {
+    #[serde(rename = "Type", skip_serializing_if = "is_default")]
+    kind: String,
+    #[serde(skip_serializing_if = "is_default")]
+    source: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) target: String,
+    #[serde(skip_serializing_if = "is_default")]
+    read_only: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    consistency: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bind_options: Option<BindOptions>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume_options: Option<VolumeOptions>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tmpfs_options: Option<TmpfsOptions>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct BindOptions {
+    #[serde(skip_serializing_if = "is_default")]
+    propagation: String,
+    #[serde(skip_serializing_if = "is_default")]
+    non_recursive: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    create_mountpoint: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    read_only_non_recursive: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    read_only_force_recursive: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct VolumeOptions {
+    #[serde(skip_serializing_if = "is_default")]
+    no_copy: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    labels: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    subpath: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    driver_config: Option<Driver>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    kind: Option<&'static str>,
+}
+
+/// Driver for a volume or for logs, with its options.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Driver {
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub options: BTreeMap<String, String>,
+}
+
+impl From<&v1::LogDriver> for Driver {
+    fn from(driver: &v1::LogDriver) -> Self {
+        Self {
+            name: driver.name.clone(),
+            options: driver.options.clone(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TmpfsOptions {
+    #[serde(skip_serializing_if = "is_default")]
+    size_bytes: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    mode: u32,
+    /// Mount options, each a flag or a name with its value.
+    #[serde(skip_serializing_if = "is_default")]
+    options: Vec<Vec<String>>,
+}
+
+/// Object of a mount that Docker keeps even if it is empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Options {
+    Volume,
+    Driver,
+    Tmpfs,
+}
+
+impl Mount {
+    /// Returns the objects that are present, but empty.
+    pub(super) fn empty_options(&self) -> impl Iterator<Item = Options> {
+        let volume = self.volume_options.as_ref();
+        let driver = volume.and_then(|volume| volume.driver_config.as_ref());
+        let tmpfs = self.tmpfs_options.as_ref();
+        let all = [
+            (Options::Volume, volume.is_some_and(is_default)),
+            (Options::Driver, driver.is_some_and(is_default)),
+            (Options::Tmpfs, tmpfs.is_some_and(is_default)),
+        ];
+        all.into_iter()
+            .filter_map(|(options, is_empty)| is_empty.then_some(options))
+    }
+
+    /// Adds an empty object, unless the mount has one.
+    pub(super) fn add_empty(&mut self, options: Options) {
+        match options {
+            Options::Volume => {
+                self.volume_options.get_or_insert_default();
+            }
+            Options::Driver => {
+                let volume = self.volume_options.get_or_insert_default();
+                volume.driver_config.get_or_insert_default();
+            }
+            Options::Tmpfs => {
+                self.tmpfs_options.get_or_insert_default();
+            }
+        }
+    }
+
+    pub(super) fn new(mount: &v1::Mount, view: View) -> Self {
+        let words = |option: &str| option.splitn(2, '=').map(str::to_owned).collect();
+        Self {
+            kind: match mount.r#type() {
+                MountType::Bind => "bind",
+                MountType::Volume => "volume",
+                MountType::Tmpfs => "tmpfs",
+            }
+            .into(),
+            source: mount.source.clone(),
+            target: mount.target.clone(),
+            read_only: mount.read_only,
+            consistency: mount.consistency.clone(),
+            bind_options: if_set(BindOptions {
+                propagation: mount.propagation.clone(),
+                non_recursive: mount.non_recursive,
+                create_mountpoint: mount.create_mountpoint,
+                read_only_non_recursive: mount.read_only_non_recursive,
+                read_only_force_recursive: mount.read_only_force_recursive,
+            }),
+            volume_options: if_set(VolumeOptions {
+                no_copy: mount.volume_no_copy,
+                labels: mount.volume_labels.clone(),
+                subpath: mount.volume_subpath.clone(),
+                driver_config: if_set(Driver {
+                    name: mount.volume_driver.clone(),
+                    options: mount.volume_options.clone(),
+                }),
+                kind: view.further(if_set(mount.volume_kind()).map(Words::word)),
+            }),
+            tmpfs_options: if_set(TmpfsOptions {
+                size_bytes: mount.tmpfs_size_bytes,
+                mode: mount.tmpfs_mode,
+                options: mount
+                    .tmpfs_options
+                    .split(',')
+                    .filter(|option| !option.is_empty())
+                    .map(words)
+                    .collect(),
+            }),
+        }
+    }
+
+    /// Converts to Skep's mount. A volume keeps the kind that it has in `base`, the mounts so far.
+    pub(super) fn over(self, base: &[v1::Mount]) -> Result<v1::Mount, ConversionError> {
+        let mut mount = v1::Mount::try_from(self)?;
+        let same = |old: &&v1::Mount| old.r#type == mount.r#type && old.source == mount.source;
+        let same: Vec<&v1::Mount> = base.iter().filter(same).collect();
+        let at_target = same.iter().find(|old| old.target == mount.target);
+        mount.volume_kind = at_target.or(same.first()).map_or(0, |old| old.volume_kind);
+        Ok(mount)
+    }
+}
+
+impl TryFrom<Mount> for v1::Mount {
+    type Error = ConversionError;
+
+    fn try_from(mount: Mount) -> Result<Self, ConversionError> {
+        let kind = match mount.kind.to_ascii_lowercase().as_str() {
+            "" | "bind" => MountType::Bind,
+            "volume" => MountType::Volume,
+            "tmpfs" => MountType::Tmpfs,
+            _ => {
+                return Err(ConversionError::invalid(format!(
+                    "invalid MountType: {:?}",
+                    mount.kind
+                )));
+            }
+        };
+        let bind = mount.bind_options.unwrap_or_default();
+        let volume = mount.volume_options.unwrap_or_default();
+        let driver = volume.driver_config.unwrap_or_default();
+        let tmpfs = mount.tmpfs_options.unwrap_or_default();
+        let options: Vec<String> = tmpfs.options.iter().map(|words| words.join("=")).collect();
+        Ok(Self {
+            r#type: kind.into(),
+            volume_kind: 0,
+            source: mount.source,
+            target: mount.target,
+            read_only: mount.read_only,
+            tmpfs_size_bytes: tmpfs.size_bytes,
+            tmpfs_mode: tmpfs.mode,
+            tmpfs_options: options.join(","),
+            propagation: bind.propagation,
+            non_recursive: bind.non_recursive,
+            create_mountpoint: bind.create_mountpoint,
+            read_only_non_recursive: bind.read_only_non_recursive,
+            read_only_force_recursive: bind.read_only_force_recursive,
+            volume_no_copy: volume.no_copy,
+            volume_labels: volume.labels,
+            volume_driver: driver.name,
+            volume_options: driver.options,
+            volume_subpath: volume.subpath,
+            consistency: mount.consistency,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_compose::parse;
+
+    use super::*;
+
+    #[test]
+    fn a_volume_keeps_its_kind_when_a_docker_client_writes_it_back() {
+        let base = [parse::mount("source=data,target=/data,volume-kind=per-node").unwrap()];
+        let json = |view| serde_json::to_value(Mount::new(&base[0], view)).unwrap();
+        assert_eq!(json(View::Inspect)["VolumeOptions"]["Kind"], "per-node");
+        assert_eq!(json(View::Api).get("VolumeOptions"), None);
+        let kind_after = |field: &str, value: &str| {
+            let mut sent = json(View::Api);
+            sent[field] = value.into();
+            let mount: Mount = serde_json::from_value(sent).unwrap();
+            mount.over(&base).unwrap().volume_kind()
+        };
+        assert_eq!(kind_after("Target", "/data"), v1::VolumeKind::PerNode);
+        assert_eq!(kind_after("Target", "/moved"), v1::VolumeKind::PerNode);
+        assert_eq!(kind_after("Source", "other"), v1::VolumeKind::Unspecified);
+    }
+}

@@ -1,0 +1,536 @@
+//! JSON of a network of the swarm.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use skep_proto::objects::Identified;
+use skep_proto::v1;
+use skep_proto::human;
+
+use super::mount::Driver;
+use super::{ConversionError, Head, View};
+
+/// Driver of multi-host networks, the default.
+pub const OVERLAY: &str = "overlay";
+/// Scope of networks that all nodes share.
+const SWARM: &str = "swarm";
+
+/// Network, as clients read it; settings that Docker's API lacks are among its options.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Network {
+    name: String,
+    id: String,
+    created: String,
+    scope: &'static str,
+    driver: String,
+    #[serde(rename = "EnableIPv4")]
+    ipv4: bool,
+    #[serde(rename = "EnableIPv6")]
+    ipv6: bool,
+    #[serde(rename = "IPAM")]
+    ipam: Ipam,
+    internal: bool,
+    attachable: bool,
+    ingress: bool,
+    config_from: ConfigFrom,
+    config_only: bool,
+    /// Containers of this host, supplied by its engine.
+    containers: Option<Value>,
+    options: BTreeMap<String, String>,
+    /// Labels of the network; `null` if there are none, as in Docker.
+    labels: Option<BTreeMap<String, String>>,
+    #[serde(skip_serializing_if = "super::is_default")]
+    peers: Vec<Peer>,
+    #[serde(skip_serializing_if = "super::is_default")]
+    services: BTreeMap<String, Member>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ConfigFrom {
+    network: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Ipam {
+    driver: String,
+    options: Option<BTreeMap<String, String>>,
+    config: Vec<Subnet>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Subnet {
+    #[serde(skip_serializing_if = "super::is_default")]
+    subnet: String,
+    #[serde(rename = "IPRange", skip_serializing_if = "super::is_default")]
+    range: String,
+    #[serde(skip_serializing_if = "super::is_default")]
+    gateway: String,
+    #[serde(
+        rename = "AuxiliaryAddresses",
+        skip_serializing_if = "super::is_default"
+    )]
+    reserved: BTreeMap<String, String>,
+}
+
+/// Node that has tasks on the network.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct Peer {
+    #[serde(rename = "Name")]
+    name: String,
+    #[serde(rename = "IP")]
+    ip: String,
+}
+
+/// Service on the network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+struct Member {
+    #[serde(rename = "VIP")]
+    vip: String,
+    #[serde(rename = "Ports")]
+    ports: Vec<String>,
+    #[serde(rename = "LocalLBIndex")]
+    index: u32,
+    #[serde(rename = "Tasks")]
+    tasks: Vec<MemberTask>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+struct MemberTask {
+    #[serde(rename = "Name")]
+    name: String,
+    #[serde(rename = "EndpointID")]
+    id: String,
+    #[serde(rename = "EndpointIP")]
+    ip: String,
+    #[serde(rename = "Info")]
+    info: BTreeMap<&'static str, String>,
+}
+
+impl From<&v1::Subnet> for Subnet {
+    fn from(subnet: &v1::Subnet) -> Self {
+        Self {
+            subnet: subnet.subnet.clone(),
+            range: subnet.range.clone(),
+            gateway: subnet.gateway.clone(),
+            reserved: subnet.reserved.clone(),
+        }
+    }
+}
+
+impl From<&v1::Network> for Network {
+    fn from(network: &v1::Network) -> Self {
+        let spec = network.spec.clone().unwrap_or_default();
+        Self {
+            name: spec.name,
+            id: network.id().to_owned(),
+            created: human::rfc3339(network.meta().created_at_ns),
+            scope: SWARM,
+            driver: if spec.driver.is_empty() {
+                OVERLAY.to_owned()
+            } else {
+                spec.driver
+            },
+            ipv4: true,
+            ipv6: spec.ipv6,
+            ipam: Ipam {
+                driver: "default".to_owned(),
+                options: None,
+                config: network.subnets.iter().map(Into::into).collect(),
+            },
+            internal: spec.internal,
+            attachable: spec.attachable,
+            ingress: spec.ingress,
+            config_from: ConfigFrom::default(),
+            config_only: false,
+            containers: None,
+            options: spec.options,
+            labels: Some(spec.labels).filter(|labels| !labels.is_empty()),
+            peers: Vec::new(),
+            services: BTreeMap::new(),
+        }
+    }
+}
+
+impl Network {
+    /// Returns one of the engine's predefined networks, as Swarm lists it under the swarm's scope,
+    /// because services may use it.
+    pub(crate) fn predefined(name: &str) -> Self {
+        let spec = v1::NetworkSpec {
+            name: name.to_owned(),
+            driver: match name {
+                "none" => "null".to_owned(),
+                driver => driver.to_owned(),
+            },
+            ..v1::NetworkSpec::default()
+        };
+        let network = v1::Network {
+            meta: Some(v1::Meta {
+                id: name.to_owned(),
+                ..v1::Meta::default()
+            }),
+            spec: Some(spec),
+            ..v1::Network::default()
+        };
+        (&network).into()
+    }
+
+    /// Adds the standalone containers on the network, if there are any.
+    pub fn with_containers(mut self, found: &v1::Network, nodes: &[v1::Node]) -> Self {
+        let containers = super::attached::on(found, nodes);
+        self.containers = (!containers.is_empty())
+            .then(|| serde_json::to_value(containers).ok())
+            .flatten();
+        self
+    }
+
+    /// Adds the services, tasks and nodes on the network.
+    pub fn with_members(
+        mut self,
+        services: &[v1::Service],
+        tasks: &[v1::Task],
+        nodes: &[v1::Node],
+    ) -> Self {
+        let on = |addresses: &[v1::NetworkAddress]| {
+            let mut addresses = addresses.iter();
+            let found = addresses.find(|address| address.network_id == self.id)?;
+            Some(found.addrs.first().cloned().unwrap_or_default())
+        };
+        let addr = |node_id: &str| {
+            let node = nodes.iter().find(|node| node.id() == node_id);
+            let status = node.and_then(|node| node.status.as_ref());
+            status.map(|status| status.addr.clone()).unwrap_or_default()
+        };
+        let mut hosts = BTreeMap::new();
+        let mut members: BTreeMap<String, Member> = BTreeMap::new();
+        for service in services {
+            if let Some(vip) = on(&service.virtual_addresses) {
+                let member = members.entry(service.name().to_owned()).or_default();
+                member.vip = vip;
+            }
+        }
+        for task in tasks.iter().filter(|task| !task.is_terminal()) {
+            let Some(ip) = on(&task.addresses) else {
+                continue;
+            };
+            let host = addr(&task.node_id);
+            if !task.node_id.is_empty() {
+                hosts.insert(task.node_id.clone(), host.clone());
+            }
+            let member = members.entry(task.service_name.clone()).or_default();
+            member.tasks.push(MemberTask {
+                name: task.name(),
+                id: task.id().to_owned(),
+                ip,
+                info: [("Host IP", host)].into(),
+            });
+        }
+        let peers = hosts.into_iter().map(|(name, ip)| Peer { name, ip });
+        self.peers = peers.collect();
+        self.services = members;
+        self
+    }
+}
+
+/// Body of the request that creates a network.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NetworkSpec {
+    name: String,
+    driver: String,
+    scope: String,
+    #[serde(rename = "EnableIPv4")]
+    ipv4: Option<bool>,
+    #[serde(rename = "EnableIPv6")]
+    ipv6: Option<bool>,
+    #[serde(rename = "IPAM")]
+    ipam: Ipam,
+    internal: bool,
+    attachable: bool,
+    ingress: bool,
+    config_only: bool,
+    config_from: ConfigFrom,
+    options: BTreeMap<String, String>,
+    labels: BTreeMap<String, String>,
+}
+
+impl NetworkSpec {
+    /// Whether this is a network of the swarm; others belong to this host's engine.
+    pub fn is_of_the_swarm(&self) -> bool {
+        self.scope == SWARM || self.driver == OVERLAY || self.ingress
+    }
+}
+
+impl TryFrom<NetworkSpec> for v1::NetworkSpec {
+    type Error = ConversionError;
+
+    fn try_from(wanted: NetworkSpec) -> Result<Self, ConversionError> {
+        if wanted.config_only || !wanted.config_from.network.is_empty() {
+            return Err(ConversionError::Unsupported(
+                "ConfigOnly and ConfigFrom for networks of the swarm",
+            ));
+        }
+        if wanted.ipv4 == Some(false) {
+            return Err(ConversionError::Unsupported("networks without IPv4"));
+        }
+        let ipam = wanted.ipam;
+        if !["", "default"].contains(&ipam.driver.as_str()) {
+            return Err(ConversionError::Unsupported(
+                "the managers give the addresses themselves",
+            ));
+        }
+        let subnets = ipam.config.into_iter().map(|subnet| v1::Subnet {
+            subnet: subnet.subnet,
+            gateway: subnet.gateway,
+            range: subnet.range,
+            reserved: subnet.reserved,
+            ..v1::Subnet::default()
+        });
+        Ok(Self {
+            name: wanted.name,
+            labels: wanted.labels,
+            driver: wanted.driver,
+            options: wanted.options,
+            internal: wanted.internal,
+            attachable: wanted.attachable,
+            ingress: wanted.ingress,
+            ipv6: wanted.ipv6.unwrap_or_default(),
+            subnets: subnets.collect(),
+        })
+    }
+}
+
+/// Network attachment of a task: clients may write a name, and read an id.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AttachmentConfig {
+    target: String,
+    #[serde(skip_serializing_if = "super::is_default")]
+    aliases: Vec<String>,
+    #[serde(skip_serializing_if = "super::is_default")]
+    driver_opts: BTreeMap<String, String>,
+}
+
+impl From<&v1::NetworkAttachment> for AttachmentConfig {
+    fn from(attachment: &v1::NetworkAttachment) -> Self {
+        Self {
+            target: attachment.network.clone(),
+            aliases: attachment.aliases.clone(),
+            driver_opts: attachment.options.clone(),
+        }
+    }
+}
+
+impl AttachmentConfig {
+    /// Converts to Skep's attachment; the static addresses, which Docker's API lacks, come from
+    /// `base`.
+    pub(super) fn over(self, base: &[v1::NetworkAttachment]) -> v1::NetworkAttachment {
+        let base = base.iter().find(|base| base.network == self.target);
+        v1::NetworkAttachment {
+            network: self.target,
+            aliases: self.aliases,
+            options: self.driver_opts,
+            ..base.cloned().unwrap_or_default()
+        }
+    }
+}
+
+/// Networks by id, from which services' and tasks' addresses get the prefix length that Docker
+/// shows.
+#[derive(Debug, Clone, Default)]
+pub struct NetworkIndex(BTreeMap<String, v1::Network>);
+
+impl NetworkIndex {
+    /// Indexes networks by their ids.
+    pub fn new(networks: Vec<v1::Network>) -> Self {
+        let networks = networks.into_iter();
+        Self(networks.map(|n| (n.id().to_owned(), n)).collect())
+    }
+
+    /// Returns a network's name, or its id if it is unknown.
+    pub fn name<'a>(&'a self, id: &'a str) -> &'a str {
+        self.0.get(id).map_or(id, |network| network.name())
+    }
+
+    /// Returns an address with its prefix length, such as `10.0.1.5/24`; unchanged if the network
+    /// is unknown.
+    fn with_prefix(&self, network_id: &str, addr: &str) -> String {
+        let subnets = self.0.get(network_id).map(|network| network.subnets.iter());
+        let is_its = |subnet: &&v1::Subnet| subnet.subnet.contains(':') == addr.contains(':');
+        let subnet = subnets.and_then(|mut subnets| subnets.find(is_its));
+        match subnet.and_then(|subnet| subnet.subnet.split_once('/')) {
+            Some((_, length)) => format!("{addr}/{length}"),
+            None => addr.to_owned(),
+        }
+    }
+
+    /// Returns the addresses that clients see. On the ingress network only IPv4 is shown: IPv6 is
+    /// there without being configured, nobody addresses services by it, and monitoring that
+    /// discovers targets there would find each of them twice.
+    fn shown<'a>(&self, address: &'a v1::NetworkAddress) -> impl Iterator<Item = &'a String> {
+        let network = self.0.get(&address.network_id);
+        let is_ingress = network.is_some_and(|network| network.is_ingress());
+        let addrs = address.addrs.iter();
+        addrs.filter(move |addr| !is_ingress || !addr.contains(':'))
+    }
+
+    /// Returns a service's virtual IPs: one for each address family of each network.
+    pub(crate) fn virtual_ips(&self, addresses: &[v1::NetworkAddress]) -> Vec<VirtualIp> {
+        let ips = |address: &v1::NetworkAddress| -> Vec<VirtualIp> {
+            self.shown(address)
+                .map(|addr| VirtualIp {
+                    addr: self.with_prefix(&address.network_id, addr),
+                    network_id: address.network_id.clone(),
+                })
+                .collect()
+        };
+        addresses.iter().flat_map(ips).collect()
+    }
+
+    /// Returns a task's network attachments.
+    pub(crate) fn attachments(&self, addresses: &[v1::NetworkAddress]) -> Vec<NetworkAttachment> {
+        let unknown = v1::Network::default();
+        let attachment = |address: &v1::NetworkAddress| {
+            let network = self.0.get(&address.network_id).unwrap_or(&unknown);
+            NetworkAttachment {
+                network: AttachedNetwork::new(&address.network_id, network),
+                addresses: self
+                    .shown(address)
+                    .map(|addr| self.with_prefix(&address.network_id, addr))
+                    .collect(),
+            }
+        };
+        addresses.iter().map(attachment).collect()
+    }
+}
+
+/// Returns addresses in Docker's order: on the ingress network first, then as `task` names its
+/// networks.
+pub(super) fn in_order(
+    addresses: &[v1::NetworkAddress],
+    task: Option<&v1::TaskSpec>,
+) -> Vec<v1::NetworkAddress> {
+    let named = task.map_or(&[][..], |task| &task.networks);
+    let mut addresses = addresses.to_vec();
+    addresses.sort_by_key(|address| named.iter().position(|n| n.network == address.network_id));
+    addresses
+}
+
+/// Virtual IP of a service on one network.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct VirtualIp {
+    #[serde(rename = "NetworkID")]
+    network_id: String,
+    #[serde(rename = "Addr", skip_serializing_if = "super::is_default")]
+    addr: String,
+}
+
+/// Attachment of a task to one network.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkAttachment {
+    network: AttachedNetwork,
+    addresses: Vec<String>,
+}
+
+/// Network, as an attachment of a task shows it, in another format than the network's own.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AttachedNetwork {
+    #[serde(flatten)]
+    head: Head,
+    spec: AttachedSpec,
+    driver_state: Driver,
+    #[serde(rename = "IPAMOptions")]
+    ipam: AttachedIpam,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AttachedSpec {
+    name: String,
+    labels: BTreeMap<String, String>,
+    driver_configuration: Driver,
+    #[serde(rename = "IPv6Enabled", skip_serializing_if = "super::is_default")]
+    ipv6: bool,
+    #[serde(skip_serializing_if = "super::is_default")]
+    internal: bool,
+    #[serde(skip_serializing_if = "super::is_default")]
+    attachable: bool,
+    #[serde(skip_serializing_if = "super::is_default")]
+    ingress: bool,
+    #[serde(rename = "IPAMOptions")]
+    ipam: AttachedIpam,
+    scope: &'static str,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AttachedIpam {
+    driver: Driver,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    configs: Vec<AttachedSubnet>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AttachedSubnet {
+    subnet: String,
+    #[serde(skip_serializing_if = "super::is_default")]
+    range: String,
+    #[serde(skip_serializing_if = "super::is_default")]
+    gateway: String,
+}
+
+impl AttachedNetwork {
+    fn new(id: &str, network: &v1::Network) -> Self {
+        let spec = network.spec.clone().unwrap_or_default();
+        let driver = |name: &str, options| Driver {
+            name: name.to_owned(),
+            options,
+        };
+        let meta = v1::Meta {
+            id: id.to_owned(),
+            ..network.meta().clone()
+        };
+        let ipam = |name: &str, subnets: &[v1::Subnet]| {
+            // Like its addresses, the ingress network's subnets are shown for IPv4 only.
+            let subnets = subnets.iter().cloned();
+            let subnets = subnets.filter(|s| !spec.ingress || !s.subnet.contains(':'));
+            let configs = subnets.map(|s| AttachedSubnet {
+                subnet: s.subnet,
+                range: s.range,
+                gateway: s.gateway,
+            });
+            AttachedIpam {
+                driver: driver(name, BTreeMap::new()),
+                configs: configs.collect(),
+            }
+        };
+        // The spec of Docker's own ingress network names no drivers.
+        let named = |name: &'static str| if spec.ingress { "" } else { name };
+        Self {
+            head: Head::new(&meta, View::Api),
+            ipam: ipam("default", &network.subnets),
+            spec: AttachedSpec {
+                ipam: ipam(named("default"), &spec.subnets),
+                driver_configuration: driver(named(OVERLAY), spec.options.clone()),
+                name: spec.name,
+                labels: spec.labels,
+                ipv6: spec.ipv6 && !spec.ingress,
+                internal: spec.internal,
+                attachable: spec.attachable,
+                ingress: spec.ingress,
+                scope: SWARM,
+            },
+            driver_state: driver(OVERLAY, spec.options),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,231 @@
+//! JSON of a node, with its spec, description and status.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use skep_proto::names::Words;
+use skep_proto::objects::Identified;
+use skep_proto::v1;
+
+use super::cluster::TlsInfo;
+use super::placement::{Amounts, Platform};
+use super::{ConversionError, Head, View, if_set, is_default};
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Node {
+    #[serde(flatten)]
+    head: Head,
+    spec: NodeSpec,
+    description: Description,
+    status: Status,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    manager_status: Option<ManagerStatus>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NodeSpec {
+    #[serde(skip_serializing_if = "is_default")]
+    name: String,
+    labels: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    role: String,
+    #[serde(skip_serializing_if = "is_default")]
+    availability: String,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    allow: Option<Allow>,
+}
+
+/// Host privileges that tasks on this node may use.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Allow {
+    privileged: bool,
+    devices: bool,
+    #[serde(rename = "GPUs")]
+    gpus: bool,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Description {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hostname: Option<String>,
+    platform: Platform,
+    resources: Amounts,
+    engine: Engine,
+    /// Root CA that the node trusts; only in Docker's API.
+    #[serde(rename = "TLSInfo", skip_serializing_if = "Option::is_none")]
+    tls_info: Option<TlsInfo>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skep_version: Option<String>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Engine {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    engine_version: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    labels: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    plugins: Vec<Plugin>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Plugin {
+    #[serde(rename = "Type", skip_serializing_if = "is_default")]
+    kind: String,
+    #[serde(skip_serializing_if = "is_default")]
+    name: String,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Status {
+    state: &'static str,
+    #[serde(skip_serializing_if = "is_default")]
+    message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    addr: Option<String>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ManagerStatus {
+    #[serde(skip_serializing_if = "is_default")]
+    leader: bool,
+    reachability: &'static str,
+    /// Reason why the manager is not healthy. Docker has no such field, and its clients ignore it.
+    #[serde(skip_serializing_if = "is_default")]
+    problem: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    addr: Option<String>,
+}
+
+impl NodeSpec {
+    fn new(spec: v1::NodeSpec, view: View) -> Self {
+        let allow = spec.allow.map(|allow| Allow {
+            privileged: allow.privileged,
+            devices: allow.devices,
+            gpus: allow.gpus,
+        });
+        Self {
+            role: spec.role().word().into(),
+            availability: spec.availability().word().into(),
+            name: spec.name,
+            labels: spec.labels,
+            allow: view.further(allow),
+        }
+    }
+
+    /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks.
+    pub fn over(self, base: v1::NodeSpec) -> Result<v1::NodeSpec, ConversionError> {
+        let role: v1::Role = needed(&self.role, "Role")?;
+        let availability: v1::Availability = needed(&self.availability, "Availability")?;
+        Ok(v1::NodeSpec {
+            name: self.name,
+            labels: self.labels,
+            role: role.into(),
+            availability: availability.into(),
+            ..base
+        })
+    }
+}
+
+fn needed<T: Words>(text: &str, what: &str) -> Result<T, ConversionError> {
+    T::from_word(text).ok_or_else(|| ConversionError::invalid(format!("invalid {what}: {text:?}")))
+}
+
+impl From<&v1::Node> for Node {
+    /// Converts a node for `inspect`.
+    fn from(node: &v1::Node) -> Self {
+        Self::new(node, None, View::Inspect)
+    }
+}
+
+impl Node {
+    /// Converts a node for Docker's API; `root` is the swarm's root CA.
+    pub fn for_api(node: &v1::Node, root: Option<&v1::RootCa>) -> Self {
+        let tls_info = root.map(|root| TlsInfo::of_node(node, root));
+        Self::new(node, Some(tls_info.unwrap_or_default()), View::Api)
+    }
+
+    fn new(node: &v1::Node, tls_info: Option<TlsInfo>, view: View) -> Self {
+        let status = node.status.clone().unwrap_or_default();
+        let description = node.description.clone().unwrap_or_default();
+        Self {
+            head: Head::new(node.meta(), view),
+            spec: NodeSpec::new(node.spec.clone().unwrap_or_default(), view),
+            description: Description::new(description, tls_info, view),
+            status: Status {
+                state: status.state().word(),
+                message: status.message,
+                addr: view.always(status.addr),
+            },
+            manager_status: node.manager.as_ref().map(|manager| ManagerStatus {
+                leader: manager.leader,
+                reachability: manager.reachability().word(),
+                problem: manager.problem.clone(),
+                addr: view.always(manager.addr.clone()),
+            }),
+        }
+    }
+}
+
+impl Description {
+    fn new(description: v1::NodeDescription, tls_info: Option<TlsInfo>, view: View) -> Self {
+        let engine = description.engine.unwrap_or_default();
+        let plugins = engine.plugins.into_iter().map(|plugin| Plugin {
+            kind: plugin.r#type,
+            name: plugin.name,
+        });
+        let resources = description.resources.unwrap_or_default();
+        Self {
+            hostname: view.always(description.hostname),
+            platform: Platform::new(&description.platform.unwrap_or_default(), view),
+            resources: Amounts::new(&resources, &description.generic),
+            engine: Engine {
+                engine_version: view.always(engine.version),
+                labels: engine.labels,
+                plugins: plugins.collect(),
+                error: view.further(if_set(engine.error)),
+            },
+            tls_info,
+            skep_version: view.further(if_set(description.skep_version)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::value;
+    use super::*;
+
+    #[test]
+    fn a_worker_has_no_manager_status() {
+        let mut node = v1::Node {
+            spec: Some(v1::NodeSpec {
+                availability: v1::Availability::Drain.into(),
+                ..v1::NodeSpec::default()
+            }),
+            ..v1::Node::default()
+        };
+        let json = value(&Node::from(&node)).unwrap();
+        assert_eq!(json["Spec"]["Availability"], "drain");
+        assert_eq!(json["Spec"]["Role"], "worker");
+        assert!(json.get("ManagerStatus").is_none());
+        node.manager = Some(v1::ManagerStatus {
+            leader: true,
+            reachability: v1::Reachability::Reachable.into(),
+            ..v1::ManagerStatus::default()
+        });
+        let json = value(&Node::from(&node)).unwrap();
+        assert_eq!(json["ManagerStatus"]["Leader"], true);
+        assert_eq!(json["ManagerStatus"]["Reachability"], "reachable");
+    }
+}

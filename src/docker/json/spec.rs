@@ -1,0 +1,338 @@
+//! JSON of a service spec.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use skep_proto::v1::{self, service_spec::Mode as V1Mode};
+use skep_compose::parse;
+
+use super::backup::VolumeBackup;
+use super::companion::Companion;
+use super::container::ContainerSpec;
+use super::endpoint::EndpointSpec;
+use super::job::{Dependency, Schedule};
+use super::mount::Driver;
+use super::moves::DisconnectPolicy;
+use super::network::AttachmentConfig;
+use super::placement::{Placement, Resources};
+use super::policy::{RestartPolicy, UpdateConfig};
+use super::scaling::Scaling;
+use super::{ConversionError, View, if_set, is_default};
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServiceSpec {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    pub(super) labels: BTreeMap<String, String>,
+    pub(super) task_template: TaskSpec,
+    mode: Mode,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    update_config: Option<UpdateConfig>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollback_config: Option<UpdateConfig>,
+    /// Networks, as clients set them before the task template had the field.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) networks: Vec<AttachmentConfig>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) endpoint_spec: Option<EndpointSpec>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    schedule: Option<Schedule>,
+    #[serde(skip_deserializing, skip_serializing_if = "is_default")]
+    depends_on: Vec<Dependency>,
+    #[serde(skip_deserializing, skip_serializing_if = "is_default")]
+    stopped: bool,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    disconnect_policy: Option<DisconnectPolicy>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    max_unavailable: Option<u64>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    scaling: Option<Scaling>,
+    /// Nanoseconds between two look-ups of the image's tag.
+    #[serde(skip_deserializing, skip_serializing_if = "is_default")]
+    follow_image: i64,
+    #[serde(skip_deserializing, skip_serializing_if = "is_default")]
+    volume_backups: Vec<VolumeBackup>,
+}
+
+/// Service mode; at most one field is set.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Mode {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replicated: Option<Replicated>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    global: Option<Nothing>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replicated_job: Option<ReplicatedJob>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    global_job: Option<Nothing>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Replicated {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replicas: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ReplicatedJob {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_concurrent: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    total_completions: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Nothing {}
+
+impl From<&v1::ServiceSpec> for Mode {
+    fn from(spec: &v1::ServiceSpec) -> Self {
+        let mut mode = Self::default();
+        match &spec.mode {
+            None => {
+                mode.replicated = Some(Replicated { replicas: Some(1) });
+            }
+            Some(V1Mode::Replicated(replicated)) => {
+                mode.replicated = Some(Replicated {
+                    replicas: Some(replicated.replicas),
+                });
+            }
+            Some(V1Mode::Global(_)) => mode.global = Some(Nothing {}),
+            Some(V1Mode::ReplicatedJob(_)) => {
+                mode.replicated_job = Some(ReplicatedJob {
+                    max_concurrent: Some(spec.max_concurrent()),
+                    total_completions: Some(spec.total_completions()),
+                });
+            }
+            Some(V1Mode::GlobalJob(_)) => mode.global_job = Some(Nothing {}),
+        }
+        mode
+    }
+}
+
+impl TryFrom<Mode> for V1Mode {
+    type Error = ConversionError;
+
+    fn try_from(mode: Mode) -> Result<Self, ConversionError> {
+        match (
+            mode.replicated,
+            mode.global,
+            mode.replicated_job,
+            mode.global_job,
+        ) {
+            (replicated, None, None, None) => Ok(Self::Replicated(v1::Replicated {
+                replicas: replicated.and_then(|r| r.replicas).unwrap_or(1),
+            })),
+            (None, Some(_), None, None) => Ok(Self::Global(v1::Global {})),
+            (None, None, Some(job), None) => Ok(Self::ReplicatedJob(v1::ReplicatedJob {
+                max_concurrent: job.max_concurrent,
+                total_completions: job.total_completions,
+            })),
+            (None, None, None, Some(_)) => Ok(Self::GlobalJob(v1::GlobalJob {})),
+            _ => Err(ConversionError::invalid(
+                "must specify only one service mode",
+            )),
+        }
+    }
+}
+
+impl From<&v1::ServiceSpec> for ServiceSpec {
+    /// Converts a spec for `inspect`.
+    fn from(spec: &v1::ServiceSpec) -> Self {
+        Self::new(spec, View::Inspect)
+    }
+}
+
+impl ServiceSpec {
+    /// Converts a spec for the given view.
+    pub fn new(spec: &v1::ServiceSpec, view: View) -> Self {
+        let task = spec.task.clone().unwrap_or_default();
+        let update = |config| UpdateConfig::new(config, view);
+        let endpoint = |endpoint| EndpointSpec::new(endpoint, view);
+        let docker = Self {
+            name: view.always(spec.name.clone()),
+            labels: spec.labels.clone(),
+            task_template: TaskSpec::new(&task, view).with_runtime(),
+            mode: spec.into(),
+            update_config: spec.update.as_ref().map(update),
+            rollback_config: spec.rollback.as_ref().map(update),
+            endpoint_spec: spec.endpoint.as_ref().map(endpoint),
+            ..Self::default()
+        };
+        match view {
+            View::Api => docker,
+            View::Inspect => Self {
+                schedule: spec.schedule.as_ref().map(Into::into),
+                depends_on: spec.depends_on.iter().map(Into::into).collect(),
+                stopped: spec.stopped,
+                disconnect_policy: spec.disconnect.as_ref().map(Into::into),
+                max_unavailable: spec.max_unavailable,
+                scaling: spec.scaling.as_ref().map(Into::into),
+                follow_image: spec.follow_image_ns,
+                volume_backups: spec.volume_backups.iter().map(Into::into).collect(),
+                ..docker
+            },
+        }
+    }
+
+    /// Copies the networks to the field where old clients look for them.
+    pub(crate) fn for_old_clients(&mut self) {
+        if !self.task_template.networks.is_empty() {
+            self.networks.clone_from(&self.task_template.networks);
+        }
+    }
+
+    /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks.
+    pub(crate) fn over(
+        mut self,
+        base: v1::ServiceSpec,
+    ) -> Result<v1::ServiceSpec, ConversionError> {
+        if self.task_template.networks.is_empty() {
+            self.task_template.networks = self.networks;
+        }
+        let update = self.update_config.map(|config| config.over(base.update));
+        let rollback = self
+            .rollback_config
+            .map(|config| config.over(base.rollback));
+        let endpoint = self.endpoint_spec.map(|spec| spec.over(base.endpoint));
+        // Docker's clients set scaling by labels; without these, Skep's own setting is kept.
+        let by_labels = |labels| parse::scaling_of_labels(labels).map_err(ConversionError::invalid);
+        let scaling = match by_labels(&self.labels)? {
+            Some(scaling) => Some(scaling),
+            None => base
+                .scaling
+                .filter(|_| matches!(by_labels(&base.labels), Ok(None))),
+        };
+        Ok(v1::ServiceSpec {
+            name: self.name.unwrap_or_default(),
+            scaling,
+            labels: self.labels,
+            mode: Some(self.mode.try_into()?),
+            update: update.transpose()?,
+            rollback: rollback.transpose()?,
+            endpoint: endpoint.transpose()?,
+            task: Some(self.task_template.over(base.task.unwrap_or_default())?),
+            ..base
+        })
+    }
+}
+
+/// Task template.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct TaskSpec {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) container_spec: Option<ContainerSpec>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) resources: Option<Resources>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restart_policy: Option<RestartPolicy>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    placement: Option<Placement>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) networks: Vec<AttachmentConfig>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log_driver: Option<Driver>,
+    #[serde(
+        rename = "GPUs",
+        skip_deserializing,
+        skip_serializing_if = "Option::is_none"
+    )]
+    gpus: Option<Gpus>,
+    /// Further containers of the task.
+    #[serde(skip_deserializing, skip_serializing_if = "is_default")]
+    companions: Vec<Companion>,
+    force_update: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    runtime: String,
+}
+
+/// GPUs of a task: a count (-1: all of its node) or specific ids.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Gpus {
+    #[serde(skip_serializing_if = "is_default")]
+    count: i64,
+    #[serde(rename = "IDs", skip_serializing_if = "is_default")]
+    ids: Vec<String>,
+}
+
+/// Runtime of all tasks.
+const RUNTIME: &str = "container";
+
+impl TaskSpec {
+    /// Converts a task template. Docker's API names the runtime in a service's template, but not in
+    /// a task's.
+    pub fn new(task: &v1::TaskSpec, view: View) -> Self {
+        let empty = v1::ContainerSpec::default();
+        let container = match view {
+            View::Api => task.container.as_ref(),
+            View::Inspect => Some(task.container.as_ref().unwrap_or(&empty)),
+        };
+        let gpus = task.gpus.as_ref().map(|gpus| Gpus {
+            count: gpus.count,
+            ids: gpus.ids.clone(),
+        });
+        Self {
+            container_spec: container.map(|container| ContainerSpec::new(container, view)),
+            resources: Resources::new(task, view),
+            restart_policy: task.restart.as_ref().map(|r| RestartPolicy::new(r, view)),
+            placement: task.placement.as_ref().map(|p| Placement::new(p, view)),
+            networks: task.networks.iter().map(Into::into).collect(),
+            log_driver: task.log_driver.as_ref().map(Into::into),
+            gpus: view.further(gpus),
+            companions: match view {
+                View::Api => Vec::new(),
+                View::Inspect => task.companions.iter().map(Into::into).collect(),
+            },
+            force_update: task.force_update,
+            runtime: match view {
+                View::Api => String::new(),
+                View::Inspect => RUNTIME.into(),
+            },
+        }
+    }
+
+    fn with_runtime(self) -> Self {
+        Self {
+            runtime: RUNTIME.into(),
+            ..self
+        }
+    }
+
+    fn over(self, base: v1::TaskSpec) -> Result<v1::TaskSpec, ConversionError> {
+        match self.runtime.as_str() {
+            "" | RUNTIME => {}
+            "plugin" => {
+                return Err(ConversionError::Unsupported("plugins as services"));
+            }
+            _ => return Err(ConversionError::invalid("unsupported runtime")),
+        }
+        let container = self
+            .container_spec
+            .ok_or_else(|| ConversionError::invalid("mismatched Runtime and *Spec fields"))?;
+        let restart = self.restart_policy.map(|policy| policy.over(base.restart));
+        let networks = self.networks.into_iter();
+        let networks = networks.map(|n| n.over(&base.networks)).collect();
+        let mut task = v1::TaskSpec {
+            container: Some(container.over(base.container.unwrap_or_default())?),
+            restart: restart.transpose()?,
+            placement: match self.placement {
+                Some(placement) => Some(placement.over(base.placement)),
+                None => if_set(Placement::default().over(base.placement)),
+            },
+            log_driver: self.log_driver.map(|driver| v1::LogDriver {
+                name: driver.name,
+                options: driver.options,
+            }),
+            force_update: self.force_update,
+            networks,
+            ..base
+        };
+        Resources::put(self.resources, &mut task);
+        Ok(task)
+    }
+}

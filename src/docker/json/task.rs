@@ -1,0 +1,312 @@
+//! JSON of a task, with the spec that it was created from.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use skep_proto::names::Words;
+use skep_proto::objects::Identified;
+use skep_proto::v1;
+use skep_proto::human;
+
+use super::companion::CompanionStatus;
+use super::endpoint::{Port, ports};
+use super::generic::{self, Generic};
+use super::job::iteration;
+use super::network::{NetworkAttachment, NetworkIndex, in_order};
+use super::spec::TaskSpec;
+use super::{Head, Version, View, form, if_set, is_default};
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Task {
+    #[serde(flatten)]
+    head: Head,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    labels: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spec: Option<TaskSpec>,
+    #[serde(rename = "ServiceID", skip_serializing_if = "Option::is_none")]
+    service_id: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    slot: u64,
+    #[serde(rename = "NodeID", skip_serializing_if = "is_default")]
+    node_id: String,
+    status: Status,
+    desired_state: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    networks_attachments: Vec<NetworkAttachment>,
+    /// Assigned generic resources, under their field name in Docker's API.
+    #[serde(skip_serializing_if = "is_default")]
+    generic_resources: Vec<Generic>,
+    /// Assigned generic resources, under their field name in `inspect`.
+    #[serde(skip_serializing_if = "is_default")]
+    assigned_generic_resources: Vec<Generic>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job_iteration: Option<Version>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    verdict: Option<Verdict>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Status {
+    timestamp: String,
+    state: &'static str,
+    #[serde(skip_serializing_if = "is_default")]
+    message: String,
+    #[serde(skip_serializing_if = "is_default")]
+    err: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    container_status: Option<Container>,
+    port_status: Ports,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    companions: Vec<CompanionStatus>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Container {
+    #[serde(rename = "ContainerID")]
+    id: String,
+    #[serde(rename = "PID")]
+    pid: i64,
+    #[serde(rename = "ExitCode")]
+    exit_code: i32,
+    #[serde(rename = "OOMKilled", skip_serializing_if = "Option::is_none")]
+    oom_killed: Option<bool>,
+    #[serde(rename = "Health", skip_serializing_if = "Option::is_none")]
+    health: Option<String>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Ports {
+    #[serde(skip_serializing_if = "is_default")]
+    ports: Vec<Port>,
+}
+
+/// Scheduler's explanation of why the task is pending.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Verdict {
+    summary: String,
+    nodes: u32,
+    refusals: Vec<Refusal>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Refusal {
+    filter: String,
+    nodes: u32,
+    reason: String,
+    nearest: String,
+    missing: String,
+    remedy: String,
+}
+
+impl Task {
+    /// Converts a task for `inspect`. Its template is looked up in `service`, and the names of its
+    /// networks in `networks`.
+    pub fn new(task: &v1::Task, service: Option<&v1::Service>, networks: &NetworkIndex) -> Self {
+        Self {
+            name: Some(task.name()),
+            slot: task.slot,
+            networks_attachments: networks.attachments(&task.addresses),
+            assigned_generic_resources: generic::entries(&task.generic),
+            verdict: task.verdict.as_ref().map(Into::into),
+            ..Self::common(task, service, View::Inspect)
+        }
+    }
+
+    /// Converts a task for Docker's API.
+    pub fn for_api(
+        task: &v1::Task,
+        service: Option<&v1::Service>,
+        networks: &NetworkIndex,
+    ) -> Self {
+        let mut shown = Self::common(task, service, View::Api);
+        let written = service.and_then(|service| written(service, task.template_version));
+        if let Some(spec) = written {
+            shown.spec = spec.task.as_ref().map(|task| form::task(spec, task));
+        }
+        let template = written.and_then(|spec| spec.task.as_ref());
+        shown.networks_attachments = networks.attachments(&in_order(&task.addresses, template));
+        shown.spec.get_or_insert_with(|| {
+            // Docker's client reads the image even of a task whose template is gone.
+            let container = Some(v1::ContainerSpec::default());
+            let unknown = v1::TaskSpec {
+                container,
+                ..v1::TaskSpec::default()
+            };
+            TaskSpec::new(&unknown, View::Api)
+        });
+        shown.generic_resources = generic::entries(&task.generic);
+        if task.job_iteration != 0 {
+            // Swarm counts a job's slots from 0 and a service's from 1, and its client waits for a
+            // job by these numbers. Skep counts both from 1.
+            shown.slot = task.slot.saturating_sub(1);
+            shown.job_iteration = Some(iteration(task.job_iteration, View::Api));
+        }
+        // Docker's clients look here for the reason why a task is pending.
+        if let Some(verdict) = &task.verdict
+            && shown.status.err.is_empty()
+        {
+            shown.status.err.clone_from(&verdict.summary);
+        }
+        shown
+    }
+
+    fn common(task: &v1::Task, service: Option<&v1::Service>, view: View) -> Self {
+        let status = task.status.clone().unwrap_or_default();
+        let template = service
+            .and_then(|service| service.template(task.template_version))
+            .and_then(|template| template.task.as_ref());
+        Self {
+            head: Head::new(task.meta(), view),
+            name: None,
+            labels: BTreeMap::new(),
+            spec: template.map(|task| TaskSpec::new(task, view)),
+            service_id: view.always(task.service_id.clone()),
+            slot: task.slot,
+            node_id: task.node_id.clone(),
+            status: Status::new(status, view),
+            desired_state: task.desired().word(),
+            networks_attachments: Vec::new(),
+            generic_resources: Vec::new(),
+            assigned_generic_resources: Vec::new(),
+            job_iteration: None,
+            verdict: None,
+        }
+    }
+}
+
+/// Returns the spec that a template comes from, as it was written; `None` if it is neither the
+/// service's present nor its previous one.
+fn written(service: &v1::Service, template_version: u64) -> Option<&v1::ServiceSpec> {
+    let template = &service.template(template_version)?.task;
+    let specs = [
+        (&service.spec, &service.wording),
+        (&service.previous_spec, &service.previous_wording),
+    ];
+    specs.into_iter().find_map(|(spec, wording)| {
+        let spec = spec.as_ref().filter(|spec| spec.task == *template)?;
+        Some(wording.as_deref().unwrap_or(spec))
+    })
+}
+
+impl Status {
+    fn new(status: v1::TaskStatus, view: View) -> Self {
+        Self {
+            timestamp: human::rfc3339(status.at_ns),
+            state: status.state().word(),
+            port_status: Ports {
+                ports: ports(&status.ports, view),
+            },
+            message: status.message,
+            err: status.error,
+            container_status: status.container.map(|c| Container::new(c, view)),
+            companions: match view {
+                View::Api => Vec::new(),
+                View::Inspect => status.companions.into_iter().map(Into::into).collect(),
+            },
+        }
+    }
+}
+
+impl Container {
+    pub(super) fn new(container: v1::ContainerStatus, view: View) -> Self {
+        Self {
+            id: container.container_id,
+            pid: container.pid,
+            exit_code: container.exit_code.unwrap_or_default(),
+            oom_killed: view.further(if_set(container.oom_killed)),
+            health: view.further(if_set(container.health)),
+        }
+    }
+}
+
+impl From<&v1::Verdict> for Verdict {
+    fn from(verdict: &v1::Verdict) -> Self {
+        let refusal = |refusal: &v1::Refusal| Refusal {
+            filter: filter_word(refusal.filter()).to_owned(),
+            nodes: refusal.nodes,
+            reason: refusal.reason.clone(),
+            nearest: refusal.nearest.clone(),
+            missing: refusal.missing.clone(),
+            remedy: refusal.remedy.clone(),
+        };
+        Self {
+            summary: verdict.summary.clone(),
+            nodes: verdict.nodes,
+            refusals: verdict.refusals.iter().map(refusal).collect(),
+        }
+    }
+}
+
+/// Returns the name of a scheduling filter.
+pub fn filter_word(filter: v1::Filter) -> &'static str {
+    match filter {
+        v1::Filter::State => "state",
+        v1::Filter::Availability => "availability",
+        v1::Filter::Constraint => "constraint",
+        v1::Filter::Platform => "platform",
+        v1::Filter::Resources => "resources",
+        v1::Filter::HostPort => "host port",
+        v1::Filter::MaxReplicas => "max replicas",
+        v1::Filter::Plugin => "plugin",
+        v1::Filter::Generic => "generic resources",
+        v1::Filter::Affinity => "affinity",
+        v1::Filter::Permission => "permission",
+        v1::Filter::Volume => "volume",
+        v1::Filter::Address => "address",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::value;
+    use super::*;
+
+    #[test]
+    fn a_task_carries_the_template_it_was_made_from() {
+        let template = |version: u64, image: &str| v1::Template {
+            version,
+            task: Some(v1::TaskSpec {
+                container: Some(v1::ContainerSpec {
+                    image: image.into(),
+                    ..v1::ContainerSpec::default()
+                }),
+                ..v1::TaskSpec::default()
+            }),
+            endpoint: None,
+        };
+        let service = v1::Service {
+            templates: vec![template(1, "old"), template(2, "new")],
+            template_version: 2,
+            ..v1::Service::default()
+        };
+        let task = v1::Task {
+            service_name: "web".into(),
+            slot: 3,
+            template_version: 1,
+            desired: v1::TaskState::Running.into(),
+            status: Some(v1::TaskStatus {
+                state: v1::TaskState::Failed.into(),
+                error: "task: non-zero exit (1)".into(),
+                container: Some(v1::ContainerStatus {
+                    exit_code: Some(1),
+                    ..v1::ContainerStatus::default()
+                }),
+                ..v1::TaskStatus::default()
+            }),
+            ..v1::Task::default()
+        };
+        let json = value(&Task::new(&task, Some(&service), &NetworkIndex::default())).unwrap();
+        assert_eq!(json["Spec"]["ContainerSpec"]["Image"], "old");
+        assert_eq!(json["Status"]["ContainerStatus"]["ExitCode"], 1);
+        assert_eq!(json["Status"]["Err"], "task: non-zero exit (1)");
+        assert_eq!(json["DesiredState"], "running");
+        assert_eq!(json["Slot"], 3);
+    }
+}

@@ -1,0 +1,269 @@
+//! Claims and their volumes. Which volume a claim has is read from the mounts of the workloads, and from
+//! what is stored with claims and templates, which outlive their workloads.
+
+pub(super) mod mounts;
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::Meta;
+use skep_proto::{Error, Result};
+
+use crate::patch::merge;
+use crate::text;
+use super::kept::Kept;
+use super::names;
+use super::state::State;
+use super::view::Workload;
+use crate::import::claim::{self, Bindings, Owner};
+pub(super) use volumes::Volumes;
+
+/// Kind of claims.
+pub(super) const CLAIM: &str = "PersistentVolumeClaim";
+/// Kind of the kept objects, named `SET/TEMPLATE`, that the claims of a StatefulSet are derived from.
+pub(super) const TEMPLATE: &str = "PersistentVolumeClaimTemplate";
+
+/// An entry of `volumeClaimTemplates`.
+#[derive(Debug)]
+pub(super) struct Template<'a> {
+    /// The claim template as it was stored.
+    pub object: Value,
+    /// Metadata of its StatefulSet, or of the config that stores it once the StatefulSet is deleted.
+    pub meta: &'a Meta,
+    /// Replicas of its StatefulSet; `None` if that is gone.
+    pub replicas: Option<u64>,
+}
+
+/// The claims of a namespace.
+#[derive(Debug)]
+pub(super) struct Claims<'a> {
+    pub space: &'a str,
+    pub volumes: &'a Volumes,
+    pub bindings: Bindings,
+    pub templates: BTreeMap<Owner, Template<'a>>,
+    /// Claims and templates that are stored.
+    pub kept: BTreeMap<Owner, &'a Kept>,
+    /// A workload that mounts it, by source.
+    mounted: BTreeMap<&'a str, &'a str>,
+}
+
+impl<'a> Claims<'a> {
+    /// Collects the claims of a namespace from a state that was read for [`CLAIM`].
+    pub fn of(state: &'a State, space: &'a str) -> Self {
+        let mut claims = Self {
+            space,
+            volumes: &state.volumes,
+            bindings: Bindings::new(space),
+            templates: BTreeMap::new(),
+            kept: BTreeMap::new(),
+            mounted: BTreeMap::new(),
+        };
+        let services = state.services.iter().filter(|service| {
+            let mut containers = service.spec.iter().flat_map(|spec| spec.containers());
+            names::of(service).0 == space && containers.any(|c| !c.mounts.is_empty())
+        });
+        let mut workloads: Vec<Workload<'_>> = services.map(Workload::of).collect();
+        workloads.sort_by_key(|workload| workload.service.meta().created_at_ns);
+        for workload in &workloads {
+            claims.observe(workload);
+        }
+        let is_own = |kept: &&Kept| text(&kept.record.object, "/metadata/namespace") == space;
+        for kept in state.kept.iter().filter(is_own) {
+            claims.recall(kept);
+        }
+        // Earlier versions stored no volume with a claim.
+        let owners = claims.bindings.all().map(|(owner, _)| owner);
+        let owners: Vec<Owner> = owners.chain(claims.kept.keys()).cloned().collect();
+        for owner in owners {
+            if !claims.bindings.own(&owner).contains_key("") {
+                claims
+                    .bindings
+                    .insert(&owner, "", &owner.earlier(space, ""));
+            }
+        }
+        claims
+    }
+
+    /// Takes over the volumes that a workload mounts.
+    fn observe(&mut self, workload: &Workload<'a>) {
+        for (wanted, mount) in mounts::present(workload) {
+            let (owner, source) = (&wanted.owner, mount.source.as_str());
+            self.mounted.insert(source, workload.name);
+            let folder = match mount.volume_subpath.is_empty() {
+                true => wanted.folder.as_str(),
+                false => "",
+            };
+            // Otherwise it is a StatefulSet's volume, or one that somebody put in the claim's place.
+            if !owner.may_have(self.space, folder, source) && !is_bare(owner, folder, source) {
+                continue;
+            }
+            self.bindings.insert(owner, folder, source);
+            if let Some(object) = template(self.space, &workload.record.object, owner) {
+                let template = Template {
+                    object,
+                    meta: workload.service.meta(),
+                    replicas: Some(workload.service.replicas()),
+                };
+                self.templates.insert(owner.clone(), template);
+            }
+        }
+    }
+
+    /// Takes over a stored claim or template. Deployers can write its config, so it is believed only
+    /// about volumes that are named after it.
+    fn recall(&mut self, kept: &'a Kept) {
+        let object = &kept.record.object;
+        let name = text(object, "/metadata/name");
+        let owner = match (text(object, "/kind"), name.split_once('/')) {
+            (CLAIM, _) => Owner::Claim(name.to_owned()),
+            (TEMPLATE, Some((set, name))) => Owner::Template {
+                set: set.to_owned(),
+                name: name.to_owned(),
+            },
+            _ => return,
+        };
+        for (folder, source) in &kept.record.volumes {
+            let is_owned = || {
+                let mut names = self.volumes.matching(source).into_iter();
+                names.any(|name| self.volumes.belongs_to(name, self.space))
+            };
+            if owner.may_have(self.space, folder, source)
+                || (is_bare(&owner, folder, source) && is_owned())
+            {
+                self.bindings.insert(&owner, folder, source);
+            }
+        }
+        if let Owner::Template { .. } = owner {
+            self.templates.entry(owner.clone()).or_insert(Template {
+                object: object.clone(),
+                meta: &kept.meta,
+                replicas: None,
+            });
+        }
+        self.kept.insert(owner, kept);
+    }
+
+    /// Returns the names of the volumes of a claim, which need not exist: the whole one first.
+    pub fn volumes_of(&self, claim: &str) -> Vec<String> {
+        let owner = Owner::Claim(claim.to_owned());
+        let mut all = Vec::new();
+        for sources in [self.bindings.of(&owner), self.bindings.own(&owner)] {
+            for name in sources.into_values() {
+                if !all.contains(&name) {
+                    all.push(name);
+                }
+            }
+        }
+        all
+    }
+
+    /// Returns the ordinals of a template's claims: those of its pods, and those that have data.
+    pub fn ordinals(&self, owner: &Owner) -> BTreeSet<u32> {
+        let replicas = self.templates.get(owner).and_then(|own| own.replicas);
+        let replicas = u32::try_from(replicas.unwrap_or(0)).unwrap_or(u32::MAX);
+        let mut all: BTreeSet<u32> = (0..replicas).collect();
+        for source in self.bindings.own(owner).values() {
+            let names = self.volumes.matching(source).into_iter();
+            let names = names.filter(|name| self.volumes.is_kept(name));
+            all.extend(names.filter_map(|name| claim::ordinal(source, name)));
+        }
+        all
+    }
+
+    /// Returns the name of a workload that mounts a claim.
+    pub fn user(&self, claim: &str) -> Option<String> {
+        let mut volumes = self.volumes_of(claim).into_iter();
+        if let Some(workload) = volumes.find_map(|name| self.mounted.get(name.as_str())) {
+            return Some((*workload).to_owned());
+        }
+        let (owner, ordinal) = self.bindings.template_of(claim)?;
+        let replicas = self.templates.get(owner)?.replicas?;
+        match owner {
+            Owner::Template { set, .. } if u64::from(ordinal) < replicas => Some(set.clone()),
+            _ => None,
+        }
+    }
+
+    /// Returns the source and the subpath of a new mount, and binds its claim if necessary.
+    /// `is_alone`: the pod does not mount the whole claim as well.
+    fn locate(&mut self, owner: &Owner, folder: &str, is_alone: bool) -> Result<(String, String)> {
+        let is_separate = is_alone && !folder.is_empty();
+        for folder in [""].into_iter().chain(is_separate.then_some(folder)) {
+            if let Some(source) = self.leftover(owner, folder) {
+                self.bindings.insert(owner, folder, &source);
+            }
+        }
+        let is_used = |name: &str| self.volumes.is_kept(name) || self.mounted.contains_key(name);
+        let whole = self.bindings.bind(owner, is_used).ok_or_else(|| {
+            let why = format!(
+                "the claims {}-N are in use, and the names of their volumes do not fit one pattern",
+                owner.name()
+            );
+            Error::invalid("spec.volumeClaimTemplates", why)
+                .hint("give the template another name and copy the data, or delete these claims")
+        })?;
+        let separate = self.bindings.of(owner).remove(folder);
+        Ok(match separate.filter(|_| is_separate) {
+            Some(source) => (source, String::new()),
+            None => (whole, folder.to_owned()),
+        })
+    }
+
+    /// Returns the source that an earlier version gave a folder, if it has data and is not recorded
+    /// because its workload was removed.
+    fn leftover(&self, owner: &Owner, folder: &str) -> Option<String> {
+        let stored = self.kept.get(owner).map(|kept| &kept.record.volumes);
+        let is_derived = matches!(owner, Owner::Claim(n) if self.bindings.template_of(n).is_some());
+        if is_derived
+            || stored.is_some_and(|sources| sources.contains_key(""))
+            || self.bindings.own(owner).contains_key(folder)
+        {
+            return None;
+        }
+        let source = owner.earlier(self.space, folder);
+        let is_left = self.volumes.matching(&source).into_iter().any(|name| {
+            // Earlier versions declared no kind.
+            let is_declared = self.volumes.record(name).is_some_and(|v| v.declared);
+            self.volumes.is_kept(name)
+                && self.volumes.belongs_to(name, self.space)
+                && (stored.is_some() || !is_declared)
+        });
+        (is_left && self.bindings.rival(owner, &source).is_none()).then_some(source)
+    }
+}
+
+/// Whether it is a template's source without the namespace, as the first versions made them.
+fn is_bare(owner: &Owner, folder: &str, source: &str) -> bool {
+    matches!(owner, Owner::Template { .. }) && source == owner.earlier(names::DEFAULT, folder)
+}
+
+/// Returns the object that is kept for a template of a StatefulSet; `None` for a claim.
+pub(super) fn template(space: &str, workload: &Value, owner: &Owner) -> Option<Value> {
+    let Owner::Template { set, name } = owner else {
+        return None;
+    };
+    let templates = workload.pointer("/spec/volumeClaimTemplates")?.as_array()?;
+    let given = templates
+        .iter()
+        .find(|template| text(template, "/metadata/name") == name)?;
+    let mut object = json!({});
+    merge(
+        &mut object,
+        &json!({
+            "kind": TEMPLATE,
+            "metadata": {
+                "name": format!("{set}/{name}"),
+                "namespace": space,
+                "labels": given.pointer("/metadata/labels"),
+                "annotations": given.pointer("/metadata/annotations"),
+            },
+            "spec": given.get("spec"),
+        }),
+    );
+    if let Some(labels) = workload.pointer("/spec/selector/matchLabels") {
+        merge(&mut object, &json!({"metadata": {"labels": labels}}));
+    }
+    Some(object)
+}

@@ -1,0 +1,219 @@
+//! Mounts of claims: what a workload's object asks for, and what its service has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use skep_proto::Result;
+use skep_proto::v1::{Mount, MountType, Service, ServiceSpec, VolumeKind};
+
+use crate::text;
+use super::super::view::{Workload, template_of};
+use super::Claims;
+use crate::import::claim::{self, Owner};
+
+/// The name of a container, which is empty for the main one, and a path in it.
+type Place = (String, String);
+
+/// Claim and folder that a container mounts.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::api) struct Wanted {
+    pub owner: Owner,
+    /// Empty: the whole claim.
+    pub folder: String,
+}
+
+fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
+    let found = value.pointer(pointer).and_then(Value::as_array);
+    found.map_or(&[], Vec::as_slice)
+}
+
+/// Returns the mounts of claims in a workload's object.
+pub(in crate::api) fn wanted(object: &Value) -> BTreeMap<Place, Wanted> {
+    let pod = template_of(object);
+    let mut owners: BTreeMap<&str, Owner> = BTreeMap::new();
+    for volume in items(pod, "/spec/volumes") {
+        if let Some(claim) = volume.get("persistentVolumeClaim") {
+            let claim = text(claim, "/claimName").to_owned();
+            owners.insert(text(volume, "/name"), Owner::Claim(claim));
+        }
+    }
+    for template in items(object, "/spec/volumeClaimTemplates") {
+        let name = text(template, "/metadata/name");
+        let owner = Owner::Template {
+            set: text(object, "/metadata/name").to_owned(),
+            name: name.to_owned(),
+        };
+        owners.insert(name, owner);
+    }
+    let containers = items(pod, "/spec/containers").iter();
+    let containers = containers.chain(items(pod, "/spec/initContainers"));
+    let mut all = BTreeMap::new();
+    for (index, container) in containers.enumerate() {
+        let name = match index {
+            0 => "",
+            _ => text(container, "/name"),
+        };
+        for mount in items(container, "/volumeMounts") {
+            if let Some(owner) = owners.get(text(mount, "/name")).cloned() {
+                let folder = claim::folder(text(mount, "/subPath"));
+                let place = place(name, text(mount, "/mountPath"));
+                all.insert(place, Wanted { owner, folder });
+            }
+        }
+    }
+    all
+}
+
+fn place(container: &str, path: &str) -> Place {
+    (container.to_owned(), claim::folder(path))
+}
+
+fn is_volume(mount: &Mount) -> bool {
+    mount.r#type() == MountType::Volume && !mount.source.is_empty()
+}
+
+/// Returns the mounts of claims that a workload's service has.
+fn placed<'a>(workload: &Workload<'a>) -> BTreeMap<Place, (Wanted, &'a Mount)> {
+    let mut wanted = wanted(&workload.record.object);
+    let mut all = BTreeMap::new();
+    let spec = workload.service.spec.as_ref();
+    let Some(task) = spec.and_then(|spec| spec.task.as_ref()) else {
+        return all;
+    };
+    let companions = task.companions.iter();
+    let companions = companions.map(|own| (own.name.as_str(), &own.container));
+    for (name, container) in [("", &task.container)].into_iter().chain(companions) {
+        let mounts = container.iter().flat_map(|container| &container.mounts);
+        for mount in mounts.filter(|mount| is_volume(mount)) {
+            if let Some((place, wanted)) = wanted.remove_entry(&place(name, &mount.target)) {
+                all.insert(place, (wanted, mount));
+            }
+        }
+    }
+    all
+}
+
+/// Iterates over the mounts of claims that a workload's service has.
+pub(super) fn present<'a>(
+    workload: &Workload<'a>,
+) -> impl Iterator<Item = (Wanted, &'a Mount)> + use<'a> {
+    placed(workload).into_values()
+}
+
+/// Returns the mounts of claims in the spec of a workload's object.
+fn in_spec<'a>(spec: &'a mut ServiceSpec, object: &Value) -> Vec<(Place, Wanted, &'a mut Mount)> {
+    let mut wanted = wanted(object);
+    let mut all = Vec::new();
+    let Some(task) = &mut spec.task else {
+        return all;
+    };
+    let companions = task.companions.iter_mut();
+    let companions = companions.map(|own| (own.name.as_str(), &mut own.container));
+    for (name, container) in [("", &mut task.container)].into_iter().chain(companions) {
+        let mounts = container.iter_mut().flat_map(|own| &mut own.mounts);
+        for mount in mounts.filter(|mount| is_volume(mount)) {
+            if let Some((place, wanted)) = wanted.remove_entry(&place(name, &mount.target)) {
+                all.push((place, wanted, mount));
+            }
+        }
+    }
+    all
+}
+
+/// Gives the mounts of claims in `spec` the volumes that they have in the service `now`, because these
+/// have the data. Returns the places of those mounts.
+pub(in crate::api) fn keep(
+    spec: &mut ServiceSpec,
+    object: &Value,
+    now: &Service,
+) -> BTreeSet<Place> {
+    let present = placed(&Workload::of(now));
+    let anywhere = present.values().map(|(wanted, mount)| (wanted, *mount));
+    let anywhere: BTreeMap<&Wanted, &Mount> = anywhere.collect();
+    let mut kept = BTreeSet::new();
+    for (place, wanted, mount) in in_spec(spec, object) {
+        let here = present.get(&place).filter(|(own, _)| *own == wanted);
+        let here = here.map(|(_, mount)| mount);
+        if let Some(old) = here.or_else(|| anywhere.get(&wanted)) {
+            mount.source.clone_from(&old.source);
+            mount.volume_subpath.clone_from(&old.volume_subpath);
+            mount.volume_driver.clone_from(&old.volume_driver);
+            mount.volume_options.clone_from(&old.volume_options);
+            mount.volume_kind = old.volume_kind;
+            kept.insert(place);
+        }
+    }
+    kept
+}
+
+impl Claims<'_> {
+    /// Gives the mounts of claims in `spec` their volumes; those that the service `now` has stay. Returns
+    /// warnings about pods that do not see what others write.
+    pub fn mount(
+        &mut self,
+        spec: &mut ServiceSpec,
+        object: &Value,
+        now: Option<&Service>,
+    ) -> Result<BTreeSet<String>> {
+        let kept = now.map(|now| keep(spec, object, now)).unwrap_or_default();
+        let is_global = spec.is_global();
+        let mounts = in_spec(spec, object);
+        let whole = mounts.iter().filter(|(_, own, _)| own.folder.is_empty());
+        let whole: BTreeSet<Owner> = whole.map(|(_, own, _)| own.owner.clone()).collect();
+        let mut warnings = BTreeSet::new();
+        for (place, Wanted { owner, folder }, mount) in mounts {
+            if !kept.contains(&place) {
+                (mount.source, mount.volume_subpath) =
+                    self.locate(&owner, &folder, !whole.contains(&owner))?;
+                warnings.extend(self.differences(&owner, &folder, &mount.source));
+            }
+            let is_local = mount.volume_driver.is_empty() && mount.volume_options.is_empty();
+            // Earlier versions spread the pods of one claim, and each of these nodes has data.
+            if !is_global && self.volumes.holders(&mount.source).len() > 1 {
+                if !kept.contains(&place) {
+                    mount.set_volume_kind(VolumeKind::Unspecified);
+                }
+                warnings.insert(format!(
+                    "claim {} has separate data on several nodes: use a new claim to share it",
+                    owner.name()
+                ));
+            } else if is_local && !is_global && mount.volume_kind() == VolumeKind::Unspecified {
+                mount.set_volume_kind(VolumeKind::Single);
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Returns how a new mount differs from one in Kubernetes.
+    fn differences(&self, owner: &Owner, folder: &str, source: &str) -> Vec<String> {
+        let name = owner.name();
+        let mut all = Vec::new();
+        if let Some(other) = self.bindings.rival(owner, source) {
+            all.push(format!(
+                "claim {name} shares the volume {source} with {}, because an earlier version gave \
+                 both the same name: use a new claim to separate them",
+                other.name()
+            ));
+        }
+        let sources = self.bindings.of(owner).into_iter();
+        let separate = sources.filter(|(own, _)| folder.is_empty() && !own.is_empty());
+        all.extend(separate.map(|(folder, volume)| {
+            format!(
+                "claim {name} lacks the folder {folder}, which an earlier version made the separate \
+                 volume {volume}: only a pod that mounts that subPath alone has it"
+            )
+        }));
+        if let Owner::Template { .. } = owner
+            && let Some((Owner::Template { set, .. }, _)) = self
+                .bindings
+                .template_of(&format!("{name}-0"))
+                .filter(|(first, _)| *first != owner)
+        {
+            all.push(format!(
+                "the claims {name}-N are those of the StatefulSet {set}: this one has other volumes, \
+                 which only skep volume ls shows"
+            ));
+        }
+        all
+    }
+}

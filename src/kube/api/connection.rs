@@ -1,0 +1,55 @@
+//! Serves a client's connection, which stays open for its next requests.
+
+#[cfg(test)]
+mod tests;
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use skep_client::stall::{Bounded, Patience};
+
+use super::Router;
+
+/// Timeout for the head of the next request.
+const HEAD_TIMEOUT: Duration = Duration::from_mins(5);
+/// Maximum time in which a client takes nothing of its answer.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Parts of pods whose output people read at their own pace.
+const FOR_PEOPLE: &[&str] = &["log", "exec", "attach", "portforward"];
+
+/// Answers all requests of a connection.
+pub async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    router: Arc<Router>,
+) -> io::Result<()> {
+    serve_within(STALL_TIMEOUT, stream, router).await
+}
+
+async fn serve_within(
+    stall: Duration,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    router: Arc<Router>,
+) -> io::Result<()> {
+    let patience = Patience::default();
+    let stream = Bounded::new(stream, patience.clone(), stall);
+    let service = service_fn(|request: Request<Incoming>| {
+        let last = request.uri().path().rsplit('/').next();
+        patience.set(last.is_some_and(|part| FOR_PEOPLE.contains(&part)));
+        let router = router.clone();
+        async move { Ok::<_, Infallible>(router.answer(request).await) }
+    });
+    hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades()
+        .await
+        .map_err(io::Error::other)
+}

@@ -1,0 +1,393 @@
+//! A swarm in memory behind a socket: the real control service, verbs and planner.
+//! Its node starts every task at once.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use serde_json::Value;
+use skep_manager::audit::AuditLog;
+use skep_manager::control::{
+    ControlService, EndManager, Loads, Logs, Members, Networks, Parts, Reaching, Requests,
+    Responses, execute,
+};
+use skep_manager::engine::{self, Planner};
+use skep_manager::identity::{FoundOptions, found};
+use skep_manager::seam::{Follow, Leader, Leadership, Write};
+use skep_manager::state::{Applied, Seed, World};
+use skep_manager::testing::{node, put};
+use skep_proto::transport::{Behalf, Caller, Credentials, Origin, Peer, PeerRole};
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    Change, CheckNetworksResponse, ContextGrant, ContextRole, EndManagerRequest, LoadRequest,
+    LoadResponse, LogsRequest, LogsResponse, Node, Reach, Reachability, RecordContext,
+    ReportedVolume, TaskState, Transaction, WriteRequest, WriteResponse,
+};
+use skep_proto::{Error, Result};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{broadcast, watch};
+use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::service::Routes;
+use skep_client::Client;
+use skep_client::engine::Engine;
+use skep_proto::access::ANSWER_BYTES_MAX;
+use skep_proto::v1::control_server::ControlServer;
+
+use super::super::super::Router;
+
+/// Deadline of whatever a test waits for.
+pub const DEADLINE: Duration = Duration::from_secs(30);
+/// Maximum decisions after a write, so that a planner that never rests fails a test.
+const DECISIONS_MAX: usize = 50;
+
+/// State of the swarm, without consensus.
+struct Memory {
+    parts: Mutex<(World, Planner)>,
+    applied: broadcast::Sender<Arc<Applied>>,
+    leadership: watch::Sender<Leadership>,
+}
+
+fn now() -> i64 {
+    i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap()
+}
+
+impl Memory {
+    fn lock(&self) -> MutexGuard<'_, (World, Planner)> {
+        self.parts.lock()
+    }
+
+    fn apply(&self, (world, planner): &mut (World, Planner), changes: Vec<Change>) {
+        if changes.is_empty() {
+            return;
+        }
+        let applied = world.apply(&Transaction {
+            at_ns: now(),
+            changes,
+            outcomes: Vec::new(),
+        });
+        planner.observe(&applied);
+        let _ = self.applied.send(Arc::new(applied));
+    }
+
+    fn commit(&self, request: &WriteRequest) -> Result<WriteResponse> {
+        let mut parts = self.lock();
+        let seed = Seed(parts.0.version() + 1);
+        let execution = execute(&parts.0, request, now(), seed)?;
+        self.apply(&mut parts, execution.changes);
+        for _ in 0..DECISIONS_MAX {
+            let (world, planner) = &mut *parts;
+            let seed = Seed(world.version() + 1);
+            let mut changes = planner.decide(world, now(), seed).changes;
+            if changes.is_empty() {
+                let late = world.tasks().filter(|task| {
+                    task.is_placed() && task.is_live() && task.state() < TaskState::Running
+                });
+                changes.extend(late.map(|task| {
+                    let mut task = (**task).clone();
+                    let status = task.status.get_or_insert_default();
+                    status.set_state(TaskState::Running);
+                    status.at_ns = now();
+                    status.applied_at_ns = status.at_ns;
+                    put(task)
+                }));
+            }
+            if changes.is_empty() {
+                return Ok(execution.response);
+            }
+            self.apply(&mut parts, changes);
+        }
+        panic!("the planner never rests");
+    }
+}
+
+impl Follow for Memory {
+    fn world(&self) -> Arc<World> {
+        Arc::new(self.lock().0.clone())
+    }
+
+    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
+        self.applied.subscribe()
+    }
+
+    fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
+    }
+
+    fn fresh_world(&self, _: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
+        Box::pin(async { Ok(self.world()) })
+    }
+}
+
+impl Write for Memory {
+    fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
+        Box::pin(async move { self.commit(&request) })
+    }
+}
+
+impl Members for Memory {
+    fn reachability(&self) -> BTreeMap<u64, Reachability> {
+        [(1, Reachability::Reachable)].into()
+    }
+}
+
+/// Returns the error of whatever needs hosts.
+fn absent() -> Error {
+    Error::unavailable("this swarm has no hosts")
+}
+
+impl Logs for Memory {
+    fn logs(
+        &self,
+        _: LogsRequest,
+        _: bool,
+    ) -> BoxFuture<'_, Result<BoxStream<'static, Result<LogsResponse>>>> {
+        Box::pin(async { Err(absent()) })
+    }
+}
+
+impl Networks for Memory {
+    fn check(&self, _: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
+        Box::pin(async { Err(absent()) })
+    }
+}
+
+impl Loads for Memory {
+    fn load(&self, _: LoadRequest, _: bool) -> BoxFuture<'_, Result<LoadResponse>> {
+        Box::pin(async { Ok(LoadResponse::default()) })
+    }
+}
+
+impl Reaching for Memory {
+    fn reach(&self, _: Reach, _: Requests, _: bool) -> BoxFuture<'_, Result<Responses>> {
+        Box::pin(async { Err(absent()) })
+    }
+}
+
+impl EndManager for Memory {
+    fn end(&self, _: EndManagerRequest, _: Option<SocketAddr>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async { Err(absent()) })
+    }
+}
+
+/// A running swarm, and the socket of its API.
+pub struct Swarm {
+    socket: std::path::PathBuf,
+    /// The API without a listener.
+    pub router: Arc<Router>,
+    memory: Arc<Memory>,
+    daemon: Routes,
+    cluster_id: String,
+    _shutdown: DropGuard,
+    _dir: tempfile::TempDir,
+}
+
+/// Answer to a request.
+#[derive(Debug)]
+pub struct Reply {
+    pub code: u16,
+    /// Header fields as they came.
+    pub head: String,
+    /// The body; null if it is no JSON.
+    pub body: Value,
+}
+
+impl Reply {
+    /// Returns the status code with the reason and the message of an error.
+    pub fn refusal(&self) -> (u16, &str, &str) {
+        let of = |name: &str| {
+            self.body
+                .get(name)
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+        };
+        assert_eq!(of("kind"), "Status", "{self:?}");
+        assert_eq!(self.body["code"], self.code, "{self:?}");
+        (self.code, of("reason"), of("message"))
+    }
+}
+
+/// Whether the bytes are an answer of the length that it says.
+fn is_whole(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    let Some((head, body)) = text.split_once("\r\n\r\n") else {
+        return false;
+    };
+    let head = head.to_ascii_lowercase();
+    let length = head.split("content-length: ").nth(1);
+    let length = length.and_then(|rest| rest.lines().next()?.parse().ok());
+    length.is_some_and(|length: usize| body.len() >= length)
+}
+
+impl Swarm {
+    pub fn start() -> Self {
+        let founding = found(FoundOptions::default()).unwrap();
+        let leader = Leader {
+            raft_id: 1,
+            node_id: founding.node_id.clone(),
+            addr: String::new(),
+        };
+        let world = World::default();
+        let memory = Arc::new(Memory {
+            parts: Mutex::new((world.clone(), Planner::new(&world))),
+            applied: broadcast::channel(64).0,
+            leadership: watch::Sender::new(Leadership {
+                term: 1,
+                leader: Some(leader),
+                is_self: true,
+            }),
+        });
+        memory.commit(&founding.request).unwrap();
+        let host = put(node("host"));
+        memory.apply(&mut memory.lock(), vec![host]);
+        let credentials =
+            Credentials::from_pem(&founding.cert_pem, &founding.key_pem, &founding.root_pem);
+        let shutdown = CancellationToken::new();
+        let service = ControlService::new(Parts {
+            node_id: founding.node_id,
+            follow: memory.clone(),
+            write: memory.clone(),
+            members: memory.clone(),
+            logs: memory.clone(),
+            networks: memory.clone(),
+            loads: memory.clone(),
+            reach: memory.clone(),
+            ender: memory.clone(),
+            explain: engine::explain,
+            foresee: engine::foresee,
+            audit: AuditLog::open(None, credentials.unwrap()),
+            shutdown: shutdown.clone(),
+        });
+        let dir = tempfile::tempdir().unwrap();
+        let (socket, engine) = (dir.path().join("api"), dir.path().join("no-engine"));
+        let server = ControlServer::new(service).max_decoding_message_size(8 << 20).max_encoding_message_size(ANSWER_BYTES_MAX);
+        let daemon = Routes::new(server).prepare();
+        let client = Client::inside(daemon.clone(), DEADLINE);
+        let listener = UnixListener::bind(&socket).unwrap();
+        let router = Router::new(Arc::new(client), Engine::at(&engine));
+        let behalf = Behalf { caller: Caller::Local, origin: Origin::default() };
+        let local = router.for_caller(Some(behalf), daemon.clone(), Engine::at(&engine));
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(crate::api::serve(stream, local.clone()));
+            }
+        }));
+        Self {
+            socket,
+            router,
+            memory,
+            daemon,
+            cluster_id: founding.cluster_id,
+            _shutdown: shutdown.drop_guard(),
+            _dir: dir,
+        }
+    }
+
+    /// Returns the managers' client of a new context with this role.
+    pub fn client_of(&self, role: ContextRole) -> Client {
+        let not_after_ns = now() + 3_600_000_000_000;
+        let grant = ContextGrant {
+            name: "ann".to_owned(),
+            role: role.into(),
+            not_after_ns,
+            ..ContextGrant::default()
+        };
+        let record = Verb::RecordContext(RecordContext { grant: Some(grant) });
+        let request = WriteRequest {
+            verb: Some(record),
+            ..WriteRequest::default()
+        };
+        self.memory.commit(&request).unwrap();
+        let peer = Peer {
+            node_id: "ann".to_owned(),
+            role: PeerRole::of_context(role).unwrap(),
+            cluster_id: self.cluster_id.clone(),
+            not_after_ns,
+        };
+        let behalf = Behalf {
+            caller: Caller::Certified(peer, ([192, 0, 2, 1], 1).into()),
+            origin: Origin::default(),
+        };
+        Client::inside_for(Some(behalf), self.daemon.clone(), DEADLINE)
+    }
+
+    /// Has the node report that its engine has a volume.
+    pub fn report_volume(&self, name: &str) {
+        let mut parts = self.memory.lock();
+        let host = parts.0.nodes().find(|node| node.hostname() == "host");
+        let mut host = Node::clone(host.unwrap());
+        let description = host.description.get_or_insert_default();
+        description.volumes.get_or_insert_default().volumes = vec![ReportedVolume {
+            name: name.to_owned(),
+            id: "engine:1".to_owned(),
+            ..ReportedVolume::default()
+        }];
+        self.memory.apply(&mut parts, vec![put(host)]);
+    }
+
+    pub async fn connect(&self) -> UnixStream {
+        UnixStream::connect(&self.socket).await.unwrap()
+    }
+
+    /// Sends a request as it is, on a connection of its own.
+    pub async fn send(&self, request: &[u8]) -> Reply {
+        let mut stream = self.connect().await;
+        let mut bytes = Vec::new();
+        let exchange = async {
+            // Whoever is refused cannot send everything.
+            let _ = stream.write_all(request).await;
+            while !is_whole(&bytes) && stream.read_buf(&mut bytes).await? > 0 {}
+            Ok::<_, std::io::Error>(())
+        };
+        let done = timeout(DEADLINE, exchange)
+            .await
+            .expect("an answer in time");
+        let text = String::from_utf8_lossy(&bytes);
+        let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| {
+            panic!("{done:?} instead of an answer: {text:?}");
+        });
+        let code = head.split(' ').nth(1).and_then(|code| code.parse().ok());
+        Reply {
+            code: code.unwrap(),
+            head: head.to_owned(),
+            body: serde_json::from_str(body).unwrap_or_default(),
+        }
+    }
+
+    /// Makes a request with a body of this media type.
+    pub async fn ask_as(&self, media: &str, request: &str, body: &str) -> Reply {
+        let length = body.len();
+        let request = format!(
+            "{request} HTTP/1.1\r\nHost: swarm\r\nConnection: close\r\nContent-Type: {media}\r\n\
+             Content-Length: {length}\r\n\r\n{body}"
+        );
+        self.send(request.as_bytes()).await
+    }
+
+    /// Makes a request such as `GET /api/v1/pods`; null: without a body. The body of a patch is merged.
+    pub async fn ask(&self, request: &str, body: &Value) -> Reply {
+        let media = match request.starts_with("PATCH") {
+            true => "application/merge-patch+json",
+            false => "application/json",
+        };
+        let body = Some(body).filter(|body| !body.is_null());
+        let body = body.map(Value::to_string).unwrap_or_default();
+        self.ask_as(media, request, &body).await
+    }
+
+    /// Makes a request that has to succeed, and returns the body of its answer.
+    #[track_caller]
+    pub fn ok(&self, request: &str, body: &Value) -> impl Future<Output = Value> {
+        let caller = std::panic::Location::caller();
+        async move {
+            let reply = self.ask(request, body).await;
+            assert!(reply.code < 300, "{caller}: {request}: {reply:?}");
+            reply.body
+        }
+    }
+}

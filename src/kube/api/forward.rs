@@ -1,0 +1,144 @@
+//! `kubectl port-forward`: connections into a task's container, on whichever node it runs.
+//!
+//! For each connection the client opens two streams with the same `requestid`: one for its data, and
+//! one for the error that ends it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use skep_proto::objects::Identified;
+use skep_proto::v1::ReachPort;
+use skep_proto::v1::reach::What;
+use skep_proto::{Error, Result};
+use tokio::task::JoinSet;
+use skep_client::{Client, ContainerMessage, ContainerStream};
+
+use crate::failure::Failure;
+use super::answer::{Outcome, general};
+use super::path::ResourcePath;
+use super::request::Call;
+use super::router::Router;
+use super::spdy::{Session, Stream};
+use super::upgrade::{self, Carrier, Protocol};
+use super::view;
+
+/// Supported protocols; kubectl uses the tunnel from 1.31 on.
+const PROTOCOLS: &[Protocol] = &[
+    (Carrier::Tunnel, "SPDY/3.1+portforward.k8s.io"),
+    (Carrier::Spdy, "portforward.k8s.io"),
+];
+
+/// Answers `pods/NAME/portforward`.
+pub(super) async fn open(
+    router: &Router,
+    call: &Call,
+    place: &ResourcePath,
+    upgrade: Option<OnUpgrade>,
+) -> Outcome {
+    let switched = upgrade::switch(call.headers(), PROTOCOLS);
+    let (Some(upgrade), Some((carrier, answer))) = (upgrade, switched) else {
+        let message = "port-forward needs SPDY/3.1, or a WebSocket that carries it";
+        return Err(Failure::bad(message));
+    };
+    let state = router.state_of_pod(place).await?;
+    let found = view::pod_named(&state, &place.space, &place.name);
+    let (_, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
+    let (client, task) = (router.client().clone(), task.id().to_owned());
+    // Each connection is checked, too, but clients expect a refusal here.
+    let allowed = client.check_reach(&task, What::Port(ReachPort::default()));
+    allowed.await.map_err(|e| general(&e))?;
+    tokio::spawn(async move {
+        let served = match upgrade.await {
+            Ok(stream) => {
+                let session = Session::new(TokioIo::new(stream), carrier == Carrier::Tunnel);
+                serve(session, client, task).await
+            }
+            Err(error) => Err(Error::unavailable(error.to_string())),
+        };
+        if let Err(error) = served {
+            tracing::debug!(%error, "a client's port-forward broke");
+        }
+    });
+    Ok(answer)
+}
+
+/// Forwards connections until the client ends the session, and with it all of them.
+async fn serve(mut session: Session, client: Arc<Client>, task: String) -> Result<()> {
+    let mut connections = JoinSet::new();
+    // Streams whose counterpart has not come yet.
+    let mut single: BTreeMap<String, Stream> = BTreeMap::new();
+    while let Some(stream) = session.next().await? {
+        while connections.try_join_next().is_some() {}
+        single.retain(|_, stream| !stream.gone.is_cancelled());
+        let request = stream.opened.header("requestid").to_owned();
+        let Some(other) = single.remove(&request) else {
+            single.insert(request, stream);
+            continue;
+        };
+        let (data, errors) = match stream.opened.header("streamtype") {
+            "data" => (stream, other),
+            _ => (other, stream),
+        };
+        connections.spawn(forward(client.clone(), task.clone(), data, errors));
+    }
+    Ok(())
+}
+
+/// Forwards one connection. Its error, if any, is what kubectl prints.
+async fn forward(client: Arc<Client>, task: String, mut data: Stream, errors: Stream) {
+    let gone = data.gone.clone();
+    let done = tokio::select! {
+        done = join(&client, &task, &mut data) => done,
+        () = gone.cancelled() => Ok(()),
+    };
+    let told = async {
+        if let Err(error) = done {
+            errors.to.send(error.to_string().as_bytes()).await?;
+        }
+        errors.to.end().await?;
+        data.to.end().await
+    };
+    if let Err(error) = told.await {
+        tracing::debug!(%error, "the client of a forwarded connection is gone");
+    }
+}
+
+/// Carries bytes in both directions until the container's side has ended.
+async fn join(client: &Client, task: &str, data: &mut Stream) -> Result<()> {
+    let text = data.opened.header("port");
+    let port = text.parse::<u16>().ok().filter(|port| *port > 0);
+    let port = port.ok_or_else(|| Error::invalid("port", format!("{text:?} is no port")))?;
+    let what = What::Port(ReachPort {
+        number: port.into(),
+    });
+    let ContainerStream { to, mut from, .. } = client.reach(task, what).await?;
+    let Stream {
+        from: input,
+        to: output,
+        ..
+    } = data;
+    let up = async {
+        while let Some(piece) = input.next().await {
+            if to.data(piece).await.is_err() {
+                break;
+            }
+        }
+        let _ = to.end().await;
+        // Stays pending, because returning would end the other direction as well.
+        std::future::pending::<()>().await;
+    };
+    let down = async {
+        loop {
+            match from.next().await? {
+                ContainerMessage::Data(piece) => output.send(&piece.data).await?,
+                ContainerMessage::End(_) => return Ok(()),
+            }
+        }
+    };
+    tokio::select! {
+        () = up => Ok(()),
+        done = down => done,
+    }
+}

@@ -1,0 +1,518 @@
+//! Earlier revisions of workloads, for `kubectl rollout history` and `undo`.
+//!
+//! They are kept in the record of the workload, and so in its service: each as the patch that leads
+//! back to it from the one after it, which usually takes some hundred bytes. A change by `skep` or
+//! Docker's clients is no part of that; the service's previous spec adds the latest one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use skep_proto::v1::update_status::State as Update;
+use skep_proto::v1::{Service, TaskSpec, UpdateStatus};
+
+use crate::patch;
+use super::kept::Record;
+use super::view::{REVISION, Workload, template_of};
+
+/// Revisions that are kept beside the present one unless the workload says otherwise, as in
+/// Kubernetes.
+const EARLIER: u64 = 10;
+/// Maximum size of all patches of a workload, bytes. The oldest revisions are dropped first.
+const PATCHES_BYTES_MAX: usize = 64 << 10;
+/// Annotation that is of the object as a whole, and too long to be kept with each revision.
+const APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// Annotation that `kubectl rollout history` shows beside a revision.
+const CAUSE: &str = "kubernetes.io/change-cause";
+
+/// Revisions in the record of a workload.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct History {
+    /// Number of the record's own template; 0 if it has none.
+    number: u64,
+    /// Earlier revisions, the newest first.
+    earlier: Vec<Step>,
+    /// Beginning of the rollback after which this was written, Unix ns. It may still go on then.
+    rollback: Option<i64>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct Step {
+    number: u64,
+    version: u64,
+    back: Value,
+}
+
+/// A template that a workload has or had.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Revision {
+    /// Number that kubectl shows.
+    pub number: u64,
+    /// Version of the service's template; an impossible one if no task can have it.
+    pub version: u64,
+    /// `template`, and the `annotations` of the workload at that time.
+    state: Value,
+    /// The template without empty fields, which clients add when they write one back.
+    essence: Value,
+}
+
+impl Revision {
+    fn new(number: u64, version: u64, state: Value) -> Self {
+        let essence = essence(state.get("template").unwrap_or(&Value::Null));
+        Self {
+            number,
+            version,
+            state,
+            essence,
+        }
+    }
+
+    pub fn template(&self) -> &Value {
+        self.part("template")
+    }
+
+    pub fn annotations(&self) -> &Value {
+        self.part("annotations")
+    }
+
+    fn part(&self, name: &str) -> &Value {
+        static NONE: Value = Value::Null;
+        self.state.get(name).unwrap_or(&NONE)
+    }
+}
+
+impl History {
+    /// Parses the stored form, in which the list may be absent.
+    pub fn parse(record: &Value) -> Self {
+        let number = |value: &Value, name: &str| value.get(name).and_then(Value::as_u64);
+        let earlier = record.get("earlier").and_then(Value::as_array);
+        let earlier = earlier.into_iter().flatten().map(|step| Step {
+            number: number(step, "revision").unwrap_or_default(),
+            version: number(step, "version").unwrap_or_default(),
+            back: step.get("back").cloned().unwrap_or_default(),
+        });
+        Self {
+            number: number(record, "revision").unwrap_or_default(),
+            earlier: earlier.collect(),
+            rollback: record.get("rollback").and_then(Value::as_i64),
+        }
+    }
+
+    /// Adds the stored form to that of the record.
+    pub fn print(&self, record: &mut Value) {
+        if self.number == 0 {
+            return;
+        }
+        let earlier = self.earlier.iter().map(
+            |step| json!({"revision": step.number, "version": step.version, "back": step.back}),
+        );
+        let earlier: Vec<Value> = earlier.collect();
+        let own = json!({
+            "revision": self.number, "earlier": earlier, "rollback": self.rollback,
+        });
+        patch::merge(record, &own);
+    }
+
+    /// Returns the history of a record that takes the place of a service's present one.
+    pub fn after(now: &Service, object: &Value) -> Self {
+        let mut all = revisions(now);
+        let new = Revision::new(0, 0, state(object));
+        let mut number = all.last().map_or(1, |present| present.number);
+        if taken_back(&Workload::of(now)).is_some() {
+            // The revision that failed had the next number. This one is new even if its template is the
+            // present one: whoever writes that again does not hear of the failure any more.
+            number += 2;
+        } else if all.last().is_some_and(|last| last.essence != new.essence) {
+            number += 1;
+        }
+        all.retain(|revision| revision.essence != new.essence);
+        let mut left = PATCHES_BYTES_MAX;
+        let mut earlier = Vec::new();
+        let mut after = new.state;
+        for revision in all.into_iter().rev().take(limit(object)) {
+            let back = patch::diff(&after, &revision.state);
+            let Some(rest) = left.checked_sub(back.to_string().len()) else {
+                break;
+            };
+            left = rest;
+            after = revision.state;
+            earlier.push(Step {
+                number: revision.number,
+                version: revision.version,
+                back,
+            });
+        }
+        Self {
+            number,
+            earlier,
+            rollback: own_rollback(now).map(|update| update.started_at_ns),
+        }
+    }
+
+    fn latest_earlier(&self) -> u64 {
+        self.earlier.first().map_or(0, |step| step.number)
+    }
+}
+
+/// Returns how many earlier revisions of a workload are kept.
+fn limit(object: &Value) -> usize {
+    let limit = object.pointer("/spec/revisionHistoryLimit");
+    let limit = limit.and_then(Value::as_u64).unwrap_or(EARLIER);
+    usize::try_from(limit).unwrap_or(usize::MAX)
+}
+
+/// Returns what a revision restores of an object.
+fn state(object: &Value) -> Value {
+    let annotations = object.pointer("/metadata/annotations");
+    let mut annotations = annotations.cloned().unwrap_or_else(|| json!({}));
+    if let Value::Object(annotations) = &mut annotations {
+        annotations.retain(|name, _| ![APPLIED, REVISION].contains(&name.as_str()));
+    }
+    json!({"template": template_of(object), "annotations": annotations})
+}
+
+/// Returns a value without empty fields.
+fn essence(value: &Value) -> Value {
+    let is_empty = |value: &Value| match value {
+        Value::Null => true,
+        Value::Object(fields) => fields.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        _ => false,
+    };
+    match value {
+        Value::Object(fields) => {
+            let fields = fields.iter().map(|(name, value)| (name, essence(value)));
+            let fields = fields.filter(|(_, value)| !is_empty(value));
+            Value::Object(fields.map(|(name, value)| (name.clone(), value)).collect())
+        }
+        Value::Array(items) => items.iter().map(essence).collect(),
+        other => other.clone(),
+    }
+}
+
+/// Returns the number of a workload's present revision.
+pub(super) fn number(now: &Workload<'_>) -> u64 {
+    let own = &now.record.history;
+    let before = before(now.service).map_or(0, |before| {
+        let before = Workload::of(&before).record;
+        let template = |object| essence(template_of(object));
+        match template(&before.object) == template(&now.record.object) {
+            true => before.history.latest_earlier(),
+            false => before.history.number.max(1),
+        }
+    });
+    // A template that came back by a rollback is the newest again.
+    match own.latest_earlier().max(before) {
+        latest if own.number > latest => own.number,
+        latest => latest + 1,
+    }
+}
+
+/// Returns the service as it was before its last change.
+fn before(service: &Service) -> Option<Service> {
+    Some(Service {
+        meta: service.meta.clone(),
+        spec: Some(service.previous_spec.clone()?),
+        ..Service::default()
+    })
+}
+
+/// Returns all known revisions of a service, the present one last.
+pub(super) fn revisions(service: &Service) -> Vec<Revision> {
+    let now = Workload::of(service);
+    let object = &now.record.object;
+    let present = Revision::new(number(&now), service.template_version, state(object));
+    let mut known: BTreeMap<u64, Revision> = BTreeMap::new();
+    let mut add = |revision: Revision| {
+        // The same template may have an older number in the other spec.
+        let is_newer =
+            |other: &Revision| other.essence == revision.essence && other.number >= revision.number;
+        if !is_newer(&present) && !known.values().any(is_newer) {
+            known.retain(|_, other| other.essence != revision.essence);
+            known.entry(revision.number).or_insert(revision);
+        }
+    };
+    unrolled(service).into_iter().for_each(&mut add);
+    if let Some(before) = before(service) {
+        let others = service.templates.iter().map(|template| template.version);
+        let others = others.filter(|version| *version != service.template_version);
+        let record = Workload::of(&before).record;
+        add(Revision::new(
+            record.history.number.max(1),
+            others.max().unwrap_or_default(),
+            state(&record.object),
+        ));
+        unrolled(&before).into_iter().for_each(&mut add);
+    }
+    while known.len() > limit(object) {
+        known.pop_first();
+    }
+    // Templates that differ for Kubernetes only share a version. Its tasks are of the newest of them.
+    let mut taken = BTreeSet::from([0, service.template_version]);
+    for revision in known.values_mut().rev() {
+        if !taken.insert(revision.version) {
+            revision.version = u64::MAX - revision.number;
+        }
+    }
+    known.into_values().chain([present]).collect()
+}
+
+/// Returns the status of a workload's last update if that failed and was rolled back by itself, and
+/// nobody has written the workload since.
+pub(super) fn taken_back<'a>(now: &Workload<'a>) -> Option<&'a UpdateStatus> {
+    let known = now.record.history.rollback;
+    own_rollback(now.service).filter(|update| known != Some(update.started_at_ns))
+}
+
+/// Returns the status of a rollback that began by itself. One that somebody asked for has no failure
+/// before it.
+fn own_rollback(service: &Service) -> Option<&UpdateStatus> {
+    let update = service.update_status.as_ref()?;
+    let is_rollback = matches!(
+        update.state(),
+        Update::RollbackStarted | Update::RollbackPaused | Update::RollbackCompleted
+    );
+    (is_rollback && !update.first_failure.is_empty()).then_some(update)
+}
+
+/// Returns all known revisions of a workload, also the one that was rolled back. `follow` is that of
+/// [`failed`].
+pub(super) fn all(now: &Workload<'_>, follow: impl FnOnce(&mut Value, &TaskSpec)) -> Vec<Revision> {
+    let mut all = revisions(now.service);
+    if let Some(failed) = failed(now, follow) {
+        // An earlier revision that somebody went back to is the newest, as if it had not failed.
+        all.retain(|revision| revision.version != failed.version);
+        all.push(failed);
+    }
+    all
+}
+
+/// Returns the revision that failed and was rolled back, as the newest one. `kubectl rollout undo` goes
+/// to the one before the newest: that is then the present one, not an even older one.
+///
+/// Its object is gone with the rollback. `follow` sets in a template what a task spec tells of it.
+fn failed(now: &Workload<'_>, follow: impl FnOnce(&mut Value, &TaskSpec)) -> Option<Revision> {
+    let service = now.service;
+    let update = taken_back(now)?;
+    let others = service.templates.iter();
+    let others = others.filter(|template| template.version != service.template_version);
+    let tried = others.max_by_key(|template| template.version);
+    let mut state = state(&now.record.object);
+    if let (Some(template), Some(task)) = (
+        state.get_mut("template"),
+        tried.and_then(|template| template.task.as_ref()),
+    ) {
+        follow(template, task);
+    }
+    let why = json!({ CAUSE: format!("rolled back: {}", update.first_failure) });
+    let noted = json!({"annotations": why, "template": {"metadata": {"annotations": why}}});
+    patch::merge(&mut state, &noted);
+    let number = number(now) + 1;
+    let version = tried.map_or(u64::MAX - number, |template| template.version);
+    Some(Revision::new(number, version, state))
+}
+
+/// Returns the earlier revisions in a service's record, the newest first.
+fn unrolled(service: &Service) -> Vec<Revision> {
+    // As it was written, because the patches begin there.
+    let Some(record) = Record::of(service) else {
+        return Vec::new();
+    };
+    let mut state = state(&record.object);
+    let mut all = Vec::new();
+    for step in record.history.earlier {
+        if patch::json_patch(&mut state, &step.back).is_err() {
+            break;
+        }
+        all.push(Revision::new(step.number, step.version, state.clone()));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::v1::{ContainerSpec, ServiceSpec, Template};
+
+    use super::super::kept::OBJECT;
+    use super::*;
+
+    fn deployment(image: &str) -> Value {
+        json!({"kind": "Deployment", "metadata": {"name": "web"}, "spec": {"template": {
+            "metadata": {"labels": {"app": "web"}},
+            "spec": {"containers": [{"name": "c", "image": image, "args": ["serve", "--all"]}]},
+        }}})
+    }
+
+    /// Returns the service after a client wrote `object` over the one of `now`.
+    fn written(now: Option<&Service>, object: &Value) -> Service {
+        let record = Record {
+            object: object.clone(),
+            history: now.map_or_else(History::default, |now| History::after(now, object)),
+            ..Record::default()
+        };
+        let container = ContainerSpec {
+            image: text(object).to_owned(),
+            ..ContainerSpec::default()
+        };
+        Service {
+            template_version: now.map_or(50, |now| now.template_version + 7),
+            previous_spec: now.and_then(|now| now.spec.clone()),
+            spec: Some(ServiceSpec {
+                labels: [(OBJECT.to_owned(), record.print())].into(),
+                task: Some(TaskSpec {
+                    container: Some(container),
+                    ..TaskSpec::default()
+                }),
+                ..ServiceSpec::default()
+            }),
+            ..Service::default()
+        }
+    }
+
+    fn text(object: &Value) -> &str {
+        crate::text(object, "/spec/template/spec/containers/0/image")
+    }
+
+    /// Returns the revisions with their images.
+    fn seen(service: &Service) -> Vec<(u64, String)> {
+        let all = revisions(service).into_iter();
+        let seen = all.map(|revision| {
+            let object = json!({"spec": {"template": revision.template()}});
+            (revision.number, text(&object).to_owned())
+        });
+        let seen: Vec<(u64, String)> = seen.collect();
+        assert_eq!(seen.last().unwrap().0, number(&Workload::of(service)));
+        seen
+    }
+
+    fn images(numbers: &[(u64, u64)]) -> Vec<(u64, String)> {
+        let image = |(number, tag): &(u64, u64)| (*number, format!("web:{tag}"));
+        numbers.iter().map(image).collect()
+    }
+
+    /// Returns a service whose image was changed so often, beginning with `web:1`.
+    fn changed(times: u64) -> Service {
+        let first = written(None, &deployment("web:1"));
+        (2..=times + 1).fold(first, |now, tag| {
+            written(Some(&now), &deployment(&format!("web:{tag}")))
+        })
+    }
+
+    #[test]
+    fn ten_earlier_revisions_are_kept_in_little_room() {
+        assert_eq!(seen(&changed(0)), images(&[(1, 1)]));
+        let service = changed(13);
+        let all: Vec<(u64, u64)> = (4..=14).map(|number| (number, number)).collect();
+        assert_eq!(seen(&service), images(&all));
+        let label = &service.spec.as_ref().unwrap().labels[OBJECT];
+        assert!(label.len() < 2_000, "{} bytes", label.len());
+        let versions: BTreeSet<u64> = revisions(&service).iter().map(|r| r.version).collect();
+        assert_eq!(versions, (4..=14).map(|n| 43 + n * 7).collect());
+
+        let mut few = deployment("web:15");
+        few["spec"]["revisionHistoryLimit"] = json!(1);
+        let service = written(Some(&service), &few);
+        assert_eq!(seen(&service), images(&[(14, 14), (15, 15)]));
+    }
+
+    #[test]
+    fn a_revision_that_is_restored_is_the_newest() {
+        let mut second = deployment("web:2");
+        // As kubectl writes it back.
+        second["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({});
+        let service = written(Some(&changed(3)), &second);
+        let wanted = images(&[(1, 1), (3, 3), (4, 4), (5, 2)]);
+        assert_eq!(seen(&service), wanted);
+        // What does not change the template is no revision.
+        let mut noted = second.clone();
+        noted["metadata"]["labels"] = json!({"a": "b"});
+        assert_eq!(seen(&written(Some(&service), &noted)), wanted);
+    }
+
+    #[test]
+    fn a_revision_that_was_rolled_back_is_the_newest_until_the_next_write() {
+        let task = |image: &str| TaskSpec {
+            container: Some(ContainerSpec {
+                image: image.to_owned(),
+                ..ContainerSpec::default()
+            }),
+            ..TaskSpec::default()
+        };
+        let mut service = changed(1);
+        service.previous_spec = None;
+        service.templates = vec![Template {
+            version: 90,
+            task: Some(task("web:bad")),
+            ..Template::default()
+        }];
+        let failed = |service: &Service| {
+            let set = |template: &mut Value, task: &TaskSpec| {
+                let image = &task.container.as_ref().unwrap().image;
+                template["spec"]["containers"][0]["image"] = json!(image);
+            };
+            failed(&Workload::of(service), set)
+        };
+        assert_eq!(failed(&service), None);
+        service.update_status = Some(UpdateStatus {
+            state: Update::RollbackCompleted.into(),
+            first_failure: "web.1 is failed".to_owned(),
+            ..UpdateStatus::default()
+        });
+        assert_eq!(seen(&service), images(&[(1, 1), (2, 2)]));
+        let last = failed(&service).unwrap();
+        assert_eq!((last.number, last.version), (3, 90));
+        assert_eq!(last.annotations()[CAUSE], "rolled back: web.1 is failed");
+        let image = last.template().pointer("/spec/containers/0/image");
+        assert_eq!(image, Some(&json!("web:bad")));
+        // Even the present template is then a new revision.
+        let mut again = written(Some(&service), &deployment("web:2"));
+        assert_eq!(seen(&again), images(&[(1, 1), (4, 2)]));
+        // The rollback may still go on, but whoever writes during it knows of it.
+        again.update_status.clone_from(&service.update_status);
+        assert_eq!(taken_back(&Workload::of(&again)), None);
+        let mut third = written(Some(&again), &deployment("web:2"));
+        assert_eq!(seen(&third), images(&[(1, 1), (4, 2)]));
+        third.update_status.clone_from(&service.update_status);
+        assert_eq!(taken_back(&Workload::of(&third)), None);
+        third.update_status.as_mut().unwrap().started_at_ns += 1;
+        assert!(taken_back(&Workload::of(&third)).is_some(), "another one");
+    }
+
+    #[test]
+    fn an_earlier_revision_that_failed_again_is_there_once() {
+        let mut service = changed(2);
+        service.previous_spec = None;
+        service.templates = vec![Template {
+            version: 50,
+            ..Template::default()
+        }];
+        service.update_status = Some(UpdateStatus {
+            state: Update::RollbackCompleted.into(),
+            first_failure: "web.1 is failed".to_owned(),
+            ..UpdateStatus::default()
+        });
+        let all = all(&Workload::of(&service), |_, _| {});
+        let all: Vec<(u64, u64)> = all.iter().map(|r| (r.number, r.version)).collect();
+        assert_eq!(all, [(2, 57), (3, 64), (4, 50)]);
+    }
+
+    #[test]
+    fn changes_by_others_are_revisions_as_well() {
+        let mut service = changed(2);
+        std::mem::swap(&mut service.spec, &mut service.previous_spec);
+        let rolled_back = images(&[(1, 1), (3, 3), (4, 2)]);
+        assert_eq!(seen(&service), rolled_back);
+        let next = written(Some(&service), &deployment("web:5"));
+        let all = [rolled_back, images(&[(5, 5)])].concat();
+        assert_eq!(seen(&next), all);
+
+        let mut service = written(Some(&changed(2)), &deployment("web:1"));
+        std::mem::swap(&mut service.spec, &mut service.previous_spec);
+        assert_eq!(seen(&service), images(&[(2, 2), (4, 1), (5, 3)]));
+
+        let mut service = changed(1);
+        service.previous_spec = service.spec.clone();
+        let task = service.spec.as_mut().unwrap().task.as_mut().unwrap();
+        task.container.as_mut().unwrap().image = "web:9".to_owned();
+        assert_eq!(seen(&service), images(&[(1, 1), (2, 2), (3, 9)]));
+    }
+}

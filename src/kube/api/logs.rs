@@ -1,0 +1,181 @@
+//! Logs of pods, as text.
+
+use futures_util::stream;
+use hyper::body::Bytes;
+use skep_proto::objects::Identified;
+use skep_proto::v1::logs_response::Item;
+use skep_proto::v1::{LogsRequest, LogsResponse, Task};
+use skep_proto::human;
+
+use crate::failure::Failure;
+use super::answer::{self, Outcome, failure};
+use super::path::ResourcePath;
+use super::request::{Call, Target};
+use super::router::Router;
+use super::state::State;
+use super::view;
+
+const SECOND_NS: i64 = 1_000_000_000;
+
+/// Answers `GET pods/NAME/log`.
+pub(super) async fn of_pod(router: &Router, call: &Call, place: &ResourcePath) -> Outcome {
+    let about = Target {
+        kind: place.kind,
+        space: place.space.clone(),
+        name: place.name.clone(),
+    };
+    let state = State::read(router.client(), "Pod", &place.space, &place.name).await;
+    let state = state.map_err(|e| failure(e, &about))?;
+    let found = view::pod_named(&state, &place.space, &place.name);
+    let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
+    let wanted = call.get("container");
+    let task = match call.flag("previous") {
+        false => task,
+        true => previous(workload.tasks(&state), task).ok_or_else(|| {
+            Failure::bad(format!(
+                "previous terminated container {wanted:?} in pod {:?} not found",
+                place.name
+            ))
+        })?,
+    };
+    let reference = view::container_of(&workload, task, wanted).ok_or_else(|| {
+        Failure::bad(format!(
+            "container {wanted} is not valid for pod {}",
+            place.name
+        ))
+    })?;
+    let request = LogsRequest {
+        reference,
+        follow: call.flag("follow"),
+        tail: call.number("tailLines")?,
+        since_ns: since(call)?,
+        stdout: true,
+        stderr: true,
+        ..LogsRequest::default()
+    };
+    let lines = router
+        .client()
+        .logs(request)
+        .await
+        .map_err(|e| failure(e, &about))?;
+    let printer = Printer {
+        has_times: call.flag("timestamps"),
+        left: call.number("limitBytes")?,
+    };
+    let state = Some((lines, printer));
+    let pieces = stream::unfold(state, |state| async move {
+        let (mut lines, mut printer) = state?;
+        loop {
+            if printer.left == Some(0) {
+                return None;
+            }
+            let piece = match lines.message().await {
+                Ok(Some(response)) => printer.print(response),
+                Ok(None) => return None,
+                Err(status) => {
+                    let text = format!("the log broke off: {}\n", skep_proto::Error::from(status));
+                    return Some((text.into(), None));
+                }
+            };
+            if !piece.is_empty() {
+                return Some((piece, Some((lines, printer))));
+            }
+        }
+    });
+    Ok(answer::stream("text/plain", pieces))
+}
+
+/// Returns the task that this one replaced.
+fn previous<'a>(all: &'a [Task], task: &Task) -> Option<&'a Task> {
+    let same = all.iter().filter(|other| {
+        other.slot == task.slot
+            && (task.slot != 0 || other.node_id == task.node_id)
+            && other.meta().created_at_ns < task.meta().created_at_ns
+    });
+    same.max_by_key(|other| other.meta().created_at_ns)
+}
+
+fn since(call: &Call) -> Result<i64, Failure> {
+    if let Some(seconds) = call.number("sinceSeconds")? {
+        let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
+        let now = jiff::Timestamp::now().as_second();
+        return Ok(now.saturating_sub(seconds).saturating_mul(SECOND_NS).max(0));
+    }
+    match call.get("sinceTime") {
+        "" => Ok(0),
+        text => match text.parse::<jiff::Timestamp>() {
+            Ok(time) => Ok(i64::try_from(time.as_nanosecond()).unwrap_or_default()),
+            Err(_) => Err(Failure::bad(format!(
+                "sinceTime: {text:?} is no time of RFC 3339"
+            ))),
+        },
+    }
+}
+
+struct Printer {
+    has_times: bool,
+    /// Bytes that may still be sent; `None`: no limit.
+    left: Option<u64>,
+}
+
+impl Printer {
+    fn print(&mut self, response: LogsResponse) -> Bytes {
+        let mut out = Vec::new();
+        match response.item {
+            Some(Item::Batch(batch)) => {
+                for line in batch.lines {
+                    if self.has_times {
+                        out.extend_from_slice(human::rfc3339_fixed(line.at_ns).as_bytes());
+                        out.push(b' ');
+                    }
+                    out.extend_from_slice(&line.data);
+                }
+            }
+            Some(Item::Gap(gap)) => {
+                let text = format!(
+                    "lines of node {} are missing: {}\n",
+                    gap.hostname, gap.reason
+                );
+                out.extend_from_slice(text.as_bytes());
+            }
+            Some(Item::Source(_)) | None => {}
+        }
+        if let Some(left) = &mut self.left {
+            out.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
+            *left -= u64::try_from(out.len()).unwrap_or_default();
+        }
+        out.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::v1::{LogBatch, LogLine};
+
+    use super::*;
+
+    #[test]
+    fn lines_may_have_their_time_and_end_at_a_limit() {
+        let line = LogLine {
+            at_ns: 1_767_323_045_600_000_000,
+            data: b"hello\n".to_vec().into(),
+            ..LogLine::default()
+        };
+        let batch = LogsResponse {
+            item: Some(Item::Batch(LogBatch { lines: vec![line] })),
+        };
+        let mut printer = Printer {
+            has_times: true,
+            left: None,
+        };
+        let printed = printer.print(batch.clone());
+        assert_eq!(printed, "2026-01-02T03:04:05.600000000Z hello\n");
+        let mut printer = Printer {
+            has_times: false,
+            left: Some(8),
+        };
+        assert_eq!(printer.print(batch.clone()), "hello\n");
+        assert_eq!(printer.print(batch), "he");
+        assert_eq!(printer.left, Some(0));
+    }
+}

@@ -1,0 +1,158 @@
+//! Paths of Kubernetes' API.
+
+use crate::kinds::{self, Kind};
+
+/// First path segments that Docker's API does not have.
+const OWN: &[&str] = &["api", "apis", "openapi", "healthz", "livez", "readyz"];
+/// Words in the `User-Agent` of Kubernetes' clients.
+const CLIENTS: &[&str] = &["kube", "helm"];
+
+/// Whether a request is for Kubernetes' API. Both APIs have `/version`, where the client decides.
+pub fn is_kubes(path: &str, agent: &[u8]) -> bool {
+    let first = path.trim_start_matches('/').split('/').next();
+    let first = first.unwrap_or_default();
+    if first == "version" {
+        let agent = String::from_utf8_lossy(agent).to_ascii_lowercase();
+        return path == "/version" && CLIENTS.iter().any(|client| agent.contains(client));
+    }
+    OWN.contains(&first)
+}
+
+/// Resource that a path names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ResourcePath {
+    pub kind: &'static Kind,
+    /// Empty: all namespaces, or a kind without namespaces.
+    pub space: String,
+    /// Empty: the whole collection.
+    pub name: String,
+    /// Subresource such as `scale`; empty: the object itself.
+    pub part: String,
+}
+
+/// Document or resource that a path names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Page {
+    Versions,
+    Groups,
+    Group(String),
+    Resources(String, String),
+    OpenApiV2,
+    OpenApiIndex,
+    OpenApi(String),
+    Version,
+    Health,
+    Object(ResourcePath),
+}
+
+impl Page {
+    /// Parses a path; `None` if nothing is served there.
+    pub fn of(path: &str) -> Option<Self> {
+        let parts = path.split('/').filter(|part| !part.is_empty());
+        let parts: Vec<String> = parts
+            .map(|part| {
+                let part = percent_encoding::percent_decode_str(part);
+                part.decode_utf8_lossy().into_owned()
+            })
+            .collect();
+        let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
+        Some(match parts.as_slice() {
+            ["version"] => Self::Version,
+            ["healthz" | "livez" | "readyz", ..] => Self::Health,
+            ["openapi", "v2"] => Self::OpenApiV2,
+            ["openapi", "v3"] => Self::OpenApiIndex,
+            ["openapi", "v3", rest @ ..] => Self::OpenApi(rest.join("/")),
+            ["api"] => Self::Versions,
+            ["apis"] => Self::Groups,
+            ["api", version] => Self::Resources(String::new(), (*version).to_owned()),
+            ["apis", group] => Self::Group((*group).to_owned()),
+            ["apis", group, version] => Self::Resources((*group).into(), (*version).into()),
+            ["api", version, rest @ ..] => Self::Object(place("", version, rest)?),
+            ["apis", group, version, rest @ ..] => Self::Object(place(group, version, rest)?),
+            _ => return None,
+        })
+    }
+}
+
+fn place(group: &str, version: &str, parts: &[&str]) -> Option<ResourcePath> {
+    let (space, parts) = match parts {
+        ["namespaces", space, rest @ ..] if !rest.is_empty() => (*space, rest),
+        parts => ("", parts),
+    };
+    let (plural, name, part) = match parts {
+        [plural] => (plural, "", ""),
+        [plural, name] => (plural, *name, ""),
+        [plural, name, part] => (plural, *name, *part),
+        _ => return None,
+    };
+    let kind = kinds::find(group, version, plural)?;
+    let has_part = part.is_empty() || kind.parts.iter().any(|p| p.name == part);
+    // An object of a kind with namespaces is found in one only.
+    let is_sound = match kind.is_namespaced {
+        true => !space.is_empty() || name.is_empty(),
+        false => space.is_empty(),
+    };
+    (has_part && is_sound).then(|| ResourcePath {
+        kind,
+        space: space.to_owned(),
+        name: name.to_owned(),
+        part: part.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_apis_share_a_listener() {
+        let kubectl = b"kubectl/v1.35.2 (linux/amd64) kubernetes/fdc9d74";
+        for path in ["/api", "/apis/apps/v1", "/openapi/v3", "/version"] {
+            assert!(is_kubes(path, kubectl), "{path}");
+        }
+        for path in [
+            "/v1.41/version",
+            "/version",
+            "/_ping",
+            "/containers/api/json",
+            "/",
+        ] {
+            assert!(!is_kubes(path, b"docker-sdk-python/7.2.0"), "{path}");
+        }
+        assert!(is_kubes("/version", b"Helm/4.1.4"));
+    }
+
+    #[test]
+    fn paths_name_a_resource_its_object_or_a_part_of_it() {
+        let place = |path: &str| match Page::of(path) {
+            Some(Page::Object(p)) => Some((p.kind.kind, p.space, p.name, p.part)),
+            _ => None,
+        };
+        let some = |kind, space: &str, name: &str, part: &str| {
+            Some((kind, space.to_owned(), name.to_owned(), part.to_owned()))
+        };
+        let apps = "/apis/apps/v1/namespaces/shop/deployments";
+        assert_eq!(place(apps), some("Deployment", "shop", "", ""));
+        let scale = format!("{apps}/web/scale");
+        assert_eq!(place(&scale), some("Deployment", "shop", "web", "scale"));
+        assert_eq!(place("/api/v1/pods"), some("Pod", "", "", ""));
+        assert_eq!(
+            place("/api/v1/namespaces/shop"),
+            some("Namespace", "", "shop", "")
+        );
+        assert_eq!(place("/api/v1/nodes/a%20b"), some("Node", "", "a b", ""));
+        for nothing in [
+            "/apis/apps/v1/deployments/web",
+            "/api/v1/namespaces/shop/nodes/a",
+            "/apis/apps/v1/namespaces/shop/deployments/web/sing",
+            "/apis/apps/v2/deployments",
+        ] {
+            assert_eq!(place(nothing), None, "{nothing}");
+        }
+        assert_eq!(
+            Page::of("/apis/apps/v1"),
+            Some(Page::Resources("apps".into(), "v1".into()))
+        );
+        assert_eq!(Page::of("/"), None);
+    }
+}

@@ -1,0 +1,124 @@
+//! Ports that an image declares. `kubectl expose` without `--port` looks for them in the pod
+//! template, where `kubectl create deployment` writes none.
+
+use std::time::Duration;
+
+use hyper::{Method, StatusCode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use skep_proto::Result;
+use skep_proto::v1::ListPorts;
+use skep_proto::v1::reach::What;
+use tokio::time::{Instant, sleep};
+
+use crate::text;
+use super::request::Call;
+use super::router::Router;
+
+/// Command that needs the ports.
+const EXPOSE: &str = "kubectl expose";
+/// Maximum wait for the first task, whose node then has the image.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const START_POLL: Duration = Duration::from_millis(250);
+/// Characters of an image's name that a path may contain.
+const IN_PATHS: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'/')
+    .remove(b':')
+    .remove(b'.')
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'@');
+
+/// Adds the image's ports to the container of a workload that declares none.
+pub(super) async fn fill(router: &Router, call: &Call, object: &mut Value) {
+    let is_workload = ["Deployment", "StatefulSet", "DaemonSet"].contains(&text(object, "/kind"));
+    // Other commands of kubectl do not look at them.
+    if !is_workload || !["", EXPOSE].contains(&call.command()) {
+        return;
+    }
+    let id = text(object, "/metadata/uid").to_owned();
+    let Some(container) = object.pointer_mut("/spec/template/spec/containers/0") else {
+        return;
+    };
+    if container.get("ports").is_some() {
+        return;
+    }
+    let found = of_image(router, text(container, "/image")).await;
+    let found = match found {
+        None => of_task(router, &id, call.command() == EXPOSE).await,
+        found => found,
+    };
+    let ports = found.unwrap_or_default();
+    if let (Value::Object(container), false) = (container, ports.is_empty()) {
+        container.insert("ports".to_owned(), Value::Array(ports));
+    }
+}
+
+/// Returns the ports of an image that this host has.
+async fn of_image(router: &Router, image: &str) -> Option<Vec<Value>> {
+    let image = utf8_percent_encode(image, IN_PATHS);
+    let target = format!("/images/{image}/json");
+    let said = router.engine().ask(Method::GET, &target).await.ok()?;
+    if said.status() != StatusCode::OK {
+        return None;
+    }
+    let image: Value = serde_json::from_slice(said.body()).ok()?;
+    let ports = image
+        .pointer("/Config/ExposedPorts")
+        .and_then(Value::as_object);
+    let ports = ports.into_iter().flatten().map(|(port, _)| port.as_str());
+    Some(parse(ports))
+}
+
+/// Returns the ports of the image that a running task has.
+async fn of_task(router: &Router, service: &str, may_wait: bool) -> Option<Vec<Value>> {
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        match asked(router, service).await {
+            Ok(lines) => return Some(parse(lines.lines())),
+            Err(_) if may_wait && Instant::now() < deadline => sleep(START_POLL).await,
+            Err(_) => return None,
+        }
+    }
+}
+
+async fn asked(router: &Router, service: &str) -> Result<String> {
+    let line = router
+        .client()
+        .reach(service, What::Ports(ListPorts {}))
+        .await?;
+    let whole = line.from.whole().await?;
+    Ok(String::from_utf8_lossy(&whole).into_owned())
+}
+
+/// Parses ports such as `80/tcp`, ordered by number.
+fn parse<'a>(ports: impl Iterator<Item = &'a str>) -> Vec<Value> {
+    let parsed = ports.filter_map(|port| {
+        let (number, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
+        Some((number.parse::<u16>().ok()?, protocol.to_ascii_uppercase()))
+    });
+    let mut parsed: Vec<(u16, String)> = parsed.collect();
+    parsed.sort();
+    let ports = parsed.into_iter();
+    ports
+        .map(|(port, protocol)| json!({"containerPort": port, "protocol": protocol}))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn declared_ports_are_those_of_a_container() {
+        let ports = parse(["443/tcp", "53/udp", "80", "x/tcp"].into_iter());
+        assert_eq!(
+            json!(ports),
+            json!([
+                {"containerPort": 53, "protocol": "UDP"},
+                {"containerPort": 80, "protocol": "TCP"},
+                {"containerPort": 443, "protocol": "TCP"},
+            ])
+        );
+    }
+}

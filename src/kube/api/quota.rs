@@ -1,0 +1,190 @@
+//! ResourceQuotas: those of a namespace set the quotas in the grant of its stack.
+
+use serde_json::{Map, Value, json};
+use skep_proto::grants::Quota;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{SetGrant, StackGrant};
+use skep_proto::{Error, Result};
+use skep_client::Client;
+use skep_compose::import::units::quantity;
+
+use crate::text;
+use super::kept;
+
+pub(super) const KIND: &str = "ResourceQuota";
+
+/// Keys of `spec.hard` that have an effect.
+const KEYS: [(&str, Quota); 8] = [
+    ("pods", Quota::Replicas),
+    ("count/pods", Quota::Replicas),
+    ("cpu", Quota::ReservedCpu),
+    ("requests.cpu", Quota::ReservedCpu),
+    ("memory", Quota::ReservedMemory),
+    ("requests.memory", Quota::ReservedMemory),
+    ("limits.cpu", Quota::LimitCpu),
+    ("limits.memory", Quota::LimitMemory),
+];
+
+/// A stack's grant, and what it uses of each quota.
+pub(super) type Usage = (StackGrant, Vec<i64>);
+
+/// Iterates over the keys of an object's `spec.hard`, with their quotas and values.
+fn hard(object: &Value) -> impl Iterator<Item = (&str, Option<Quota>, &Value)> {
+    let entries = object.pointer("/spec/hard").and_then(Value::as_object);
+    entries.into_iter().flatten().map(|(key, value)| {
+        let known = KEYS.iter().find(|(known, _)| known == key);
+        (key.as_str(), known.map(|(_, quota)| *quota), value)
+    })
+}
+
+fn is_cpu(quota: Quota) -> bool {
+    matches!(quota, Quota::ReservedCpu | Quota::LimitCpu)
+}
+
+fn parse(key: &str, quota: Quota, value: &Value) -> Result<i64> {
+    let number = value.as_f64().or_else(|| quantity(value.as_str()?));
+    let number = number.filter(|number| *number >= 0.0);
+    let number = number.ok_or_else(|| {
+        Error::invalid(
+            format!("spec.hard[{key}]"),
+            "is not a quantity of 0 or more",
+        )
+    })?;
+    #[allow(clippy::cast_possible_truncation)] // saturates
+    Ok((number * if is_cpu(quota) { 1e9 } else { 1.0 }).round() as i64)
+}
+
+fn print(quota: Quota, amount: i64) -> String {
+    if is_cpu(quota) && amount % 1_000_000_000 != 0 {
+        return format!("{}m", amount / 1_000_000);
+    }
+    quota.format(amount).trim_end_matches('B').to_owned()
+}
+
+/// Returns the grant after an object went from `old` to `new`, beside `others`: the lowest limit
+/// counts, and a quota that none of the versions names stays as it is.
+fn updated(
+    mut grant: StackGrant,
+    old: Option<&Value>,
+    new: Option<&Value>,
+    others: &[Value],
+) -> Result<StackGrant> {
+    let named = old.into_iter().chain(new).flat_map(hard);
+    for quota in named.filter_map(|(_, quota, _)| quota) {
+        let all = others.iter().chain(new).flat_map(hard);
+        let limits = all.filter(|(_, its, _)| *its == Some(quota));
+        let limits: Result<Vec<i64>> = limits
+            .map(|(key, _, value)| parse(key, quota, value))
+            .collect();
+        quota.set(&mut grant, limits?.into_iter().min());
+    }
+    Ok(grant)
+}
+
+/// Changes the grant when a ResourceQuota goes from `old` to `new`; `None`: it does not exist.
+/// Returns warnings.
+pub(super) async fn follow(
+    client: &Client,
+    space: &str,
+    old: Option<&Value>,
+    new: Option<&Value>,
+    is_dry: bool,
+) -> Result<Vec<String>> {
+    let name = old
+        .or(new)
+        .map_or("", |object| text(object, "/metadata/name"));
+    let mut scopes = ["/spec/scopes/0", "/spec/scopeSelector"].into_iter();
+    if scopes.any(|pointer| new.is_some_and(|new| new.pointer(pointer).is_some())) {
+        return Err(Error::invalid(
+            "spec.scopes",
+            "are not supported: a quota covers its whole namespace",
+        ));
+    }
+    let others = kept::list(client, Some(KIND), Some(space))
+        .await?
+        .into_iter();
+    let others = others.map(|kept| kept.record.object);
+    let others: Vec<Value> = others
+        .filter(|other| text(other, "/metadata/name") != name)
+        .collect();
+    let present = client.cluster().await?.grant(space);
+    let verb = Verb::SetGrant(SetGrant {
+        grant: Some(updated(present.clone(), old, new, &others)?),
+        replaces: Some(present),
+    });
+    let mut warnings = Vec::new();
+    if !is_dry {
+        warnings = client.write(verb).await?.warnings;
+    } else if let Some(refused) = client.refused_write(verb).await? {
+        return Err(refused);
+    }
+    let ignored = new
+        .into_iter()
+        .flat_map(hard)
+        .filter(|(_, quota, _)| quota.is_none());
+    let ignored: Vec<&str> = ignored.map(|(key, ..)| key).collect();
+    if !ignored.is_empty() {
+        warnings.push(format!(
+            "{KIND} {name}: only pods, CPU and memory are limited, not {}",
+            ignored.join(", ")
+        ));
+    }
+    if old.is_none() {
+        warnings.push(format!(
+            "{KIND} {name} limits deployers, not operators or administrators"
+        ));
+    }
+    Ok(warnings)
+}
+
+/// Returns the status of an object: the limits that are in force, and what is used of them.
+pub(super) fn status(object: &Value, (grant, used): &Usage) -> Value {
+    let (mut limits, mut amounts) = (Map::new(), Map::new());
+    for (key, its, _) in hard(object) {
+        let found = Quota::ALL
+            .into_iter()
+            .zip(used)
+            .find(|(quota, _)| Some(*quota) == its);
+        if let Some((quota, used)) = found
+            && let Some(limit) = quota.limit(grant)
+        {
+            limits.insert(key.to_owned(), print(quota, limit).into());
+            amounts.insert(key.to_owned(), print(quota, *used).into());
+        }
+    }
+    json!({"status": {"hard": limits, "used": amounts}})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_counts_and_others_stay() {
+        let object = |hard: Value| json!({"spec": {"hard": hard}});
+        let first =
+            object(json!({"pods": "10", "cpu": "1500m", "limits.memory": "1Gi", "secrets": 3}));
+        let others = [object(json!({"count/pods": 4}))];
+        let by_hand = StackGrant {
+            limit_nano_cpus: Some(7),
+            ..StackGrant::default()
+        };
+        let grant = updated(by_hand, None, Some(&first), &others).unwrap();
+        let limits = |grant: &StackGrant| Quota::ALL.map(|quota| quota.limit(grant));
+        assert_eq!(
+            limits(&grant),
+            [Some(4), Some(1_500_000_000), None, Some(7), Some(1 << 30)]
+        );
+        assert_eq!(
+            status(&first, &(grant.clone(), vec![0; 5]))["status"]["hard"],
+            json!({"pods": "4", "cpu": "1500m", "limits.memory": "1Gi"})
+        );
+        let deleted = updated(grant, Some(&first), None, &others).unwrap();
+        assert_eq!(limits(&deleted), [Some(4), None, None, Some(7), None]);
+        let bad = object(json!({"pods": "many"}));
+        assert_eq!(
+            updated(deleted, None, Some(&bad), &[]).unwrap_err().field,
+            "spec.hard[pods]"
+        );
+    }
+}

@@ -1,0 +1,206 @@
+//! `kubectl auth can-i`: says whether the client's role and scope allow a request, by asking the
+//! managers about the write that it would become.
+
+use serde_json::{Value, json};
+use skep_proto::Result;
+use skep_proto::names::STACK_LABEL;
+use skep_proto::v1::reach::What;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    CreateFile, CreateService, ExecCommand, FileSpec, Kind as FileKind, ReachPort, ServiceSpec,
+    UpdateNode,
+};
+use skep_client::Client;
+
+use crate::kinds::{KINDS, Kind};
+use crate::{patch, text};
+use super::answer::{Outcome, general, json as answered};
+use super::kept::labels;
+use super::names;
+use super::request::Call;
+
+/// Kind of a request that asks for the client's own rights.
+pub(super) const KIND: &str = "SelfSubjectAccessReview";
+
+/// Counterpart of a request in the swarm.
+#[derive(Debug, PartialEq)]
+enum Deed {
+    /// A read that all roles may make.
+    Read,
+    /// The content of Secrets, which those may read who may write them.
+    ReadSecret(Verb),
+    Write(Verb),
+    Reach(What),
+}
+
+/// Answers a review.
+pub(super) async fn answer(client: &Client, call: &Call) -> Outcome {
+    let mut review = call.object()?;
+    let asked = review.pointer("/spec/resourceAttributes");
+    let deed = asked.map_or(Deed::Read, deed);
+    let refused = reason(client, deed).await.map_err(|e| general(&e))?;
+    let mut status = json!({"allowed": refused.is_none()});
+    if let Some(reason) = refused {
+        patch::merge(&mut status, &json!({ "reason": reason }));
+    }
+    patch::merge(&mut review, &json!({ "status": status }));
+    Ok(answered(201, &review))
+}
+
+/// Returns why the client may not do it; `None` if it may.
+async fn reason(client: &Client, deed: Deed) -> Result<Option<String>> {
+    let refused = match deed {
+        // Refuses a client whose context is revoked.
+        Deed::Read => client.mark().await.map(|_| None),
+        Deed::ReadSecret(verb) => {
+            let refused = client.refused_write(verb).await?;
+            let why = "Secrets are read by operators, and by deployers in their scope";
+            return Ok(refused.map(|_| why.to_owned()));
+        }
+        Deed::Write(verb) => client.refused_write(verb).await,
+        Deed::Reach(what) => client.refused_reach(what).await,
+    };
+    Ok(refused?.map(|error| error.message))
+}
+
+/// Returns what a request with these attributes does.
+fn deed(asked: &Value) -> Deed {
+    let of = |field: &str| text(asked, &format!("/{field}"));
+    let (space, name) = (of("namespace"), of("name"));
+    let is_read = ["get", "list", "watch"].contains(&of("verb"));
+    let resource = of("resource");
+    match of("subresource") {
+        "exec" | "attach" => return Deed::Reach(What::Exec(ExecCommand::default())),
+        "portforward" => return Deed::Reach(What::Port(ReachPort::default())),
+        _ => {}
+    }
+    if is_read && !["secrets", "*"].contains(&resource) {
+        return Deed::Read;
+    }
+    let kind = KINDS
+        .iter()
+        .find(|kind| kind.plural == resource && (kind.group == of("group") || of("group") == "*"));
+    match kind.map_or("", |kind| kind.kind) {
+        "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod"
+            if of("subresource") != "eviction" =>
+        {
+            Deed::Write(workload(space, name))
+        }
+        "Secret" if is_read => Deed::ReadSecret(kept(kind, space, name)),
+        // All resources, those that are unknown here, nodes and evictions, which drain a node.
+        "" | "Node" | "Pod" => Deed::Write(Verb::UpdateNode(UpdateNode::default())),
+        _ => Deed::Write(kept(kind, space, name)),
+    }
+}
+
+/// Returns the write of a workload; without a name, of any in the namespace.
+fn workload(space: &str, name: &str) -> Verb {
+    let mut spec = ServiceSpec {
+        name: match space {
+            "" => String::new(),
+            space => names::service(space, name),
+        },
+        ..ServiceSpec::default()
+    };
+    if !["", names::DEFAULT].contains(&space) {
+        spec.labels.insert(STACK_LABEL.to_owned(), space.to_owned());
+    }
+    Verb::CreateService(CreateService { spec: Some(spec) })
+}
+
+/// Returns the write of the config that holds an object of another kind.
+fn kept(kind: Option<&Kind>, space: &str, name: &str) -> Verb {
+    let (kind, is_namespaced) = kind.map_or(("", true), |kind| (kind.kind, kind.is_namespaced));
+    let (space, name) = match (is_namespaced, space) {
+        (true, "") => ("", ""),
+        (true, space) => (space, name),
+        (false, _) => ("", name),
+    };
+    Verb::CreateFile(CreateFile {
+        kind: FileKind::Config.into(),
+        spec: Some(FileSpec {
+            labels: labels(kind, space, name),
+            ..FileSpec::default()
+        }),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::names::{KUBE_LABEL, KUBE_NAME_LABEL, KUBE_SPACE_LABEL};
+
+    use super::*;
+
+    fn asked(verb: &str, resource: &str, part: &str) -> Deed {
+        let group = match resource {
+            "deployments" => "apps",
+            "*" => "*",
+            _ => "",
+        };
+        deed(&json!({
+            "verb": verb, "group": group, "resource": resource, "subresource": part,
+            "namespace": "shop", "name": "web",
+        }))
+    }
+
+    #[test]
+    fn a_request_is_asked_about_as_the_write_that_it_becomes() {
+        for (verb, resource, part) in [
+            ("get", "pods", ""),
+            ("watch", "deployments", ""),
+            ("get", "pods", "log"),
+            ("list", "configmaps", ""),
+        ] {
+            assert_eq!(asked(verb, resource, part), Deed::Read, "{resource}");
+        }
+        let Deed::Write(Verb::CreateService(made)) = asked("patch", "deployments", "scale") else {
+            panic!("a scale is no write of the workload");
+        };
+        let spec = made.spec.unwrap();
+        assert_eq!(
+            (&*spec.name, &*spec.labels[STACK_LABEL]),
+            ("shop_web", "shop")
+        );
+        let of_object = |deed| match deed {
+            Deed::Write(Verb::CreateFile(made)) | Deed::ReadSecret(Verb::CreateFile(made)) => {
+                let labels = made.spec.unwrap().labels;
+                let label = |key: &str| labels[key].clone();
+                [KUBE_LABEL, KUBE_SPACE_LABEL, KUBE_NAME_LABEL].map(label)
+            }
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(
+            of_object(asked("get", "secrets", "")),
+            ["Secret", "shop", "web"]
+        );
+        assert_eq!(
+            of_object(asked("create", "services", "")),
+            ["Service", "shop", "web"]
+        );
+        assert_eq!(
+            of_object(asked("delete", "namespaces", "")),
+            ["Namespace", "", "web"]
+        );
+        for (verb, resource, part) in [
+            ("patch", "nodes", ""),
+            ("create", "pods", "eviction"),
+            ("*", "*", ""),
+            ("get", "*", ""),
+            ("create", "rockets", ""),
+        ] {
+            let is_operators = matches!(
+                asked(verb, resource, part),
+                Deed::Write(Verb::UpdateNode(_))
+            );
+            assert!(is_operators, "{verb} {resource}/{part}");
+        }
+        assert!(matches!(
+            asked("create", "pods", "exec"),
+            Deed::Reach(What::Exec(_))
+        ));
+        assert!(matches!(
+            asked("get", "pods", "portforward"),
+            Deed::Reach(What::Port(_))
+        ));
+    }
+}

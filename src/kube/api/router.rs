@@ -1,0 +1,230 @@
+//! Request dispatch: documents about the API, reads and writes.
+
+use std::sync::Arc;
+
+use hyper::body::Incoming;
+use hyper::header::UPGRADE;
+use hyper::{Method, Request};
+use serde_json::{Value, json};
+use skep_client::Client;
+use skep_client::engine::Engine;
+use skep_proto::transport::{Behalf, Caller};
+use tonic::service::Routes;
+
+use crate::failure::Failure;
+use crate::{discovery, openapi};
+use super::answer::{self, Answer, Outcome, failure, json as answered, refusal, whole};
+use super::list::{self, Recent};
+use super::path::{Page, ResourcePath};
+use super::request::{Call, Target};
+use super::room::{Limits, Room, Share};
+use super::state::State;
+use super::{exec, forward, logs, names, ports, review, view, watch, write};
+
+/// Version of Kubernetes whose API this is like. Clients compare it with their own.
+const VERSION: (&str, &str) = ("1", "35");
+
+/// Name of this API in the audit log.
+const AUDIT_NAME: &str = "kubernetes";
+
+/// Kubernetes' API on top of this host's daemon.
+pub struct Router {
+    client: Arc<Client>,
+    engine: Engine,
+    recent: Recent,
+    limits: Arc<Limits>,
+    /// Identifies the client among those that share the limits.
+    identity: String,
+}
+
+impl Router {
+    /// Creates the API; it reaches the swarm through `client` and this host's images through
+    /// `engine`.
+    pub fn new(client: Arc<Client>, engine: Engine) -> Arc<Self> {
+        Arc::new(Self {
+            client,
+            engine,
+            recent: Recent::default(),
+            limits: Arc::default(),
+            identity: String::new(),
+        })
+    }
+
+    /// Returns the API for a client whose rights `client` and `engine` have, and whom `identity` tells
+    /// from those with other rights.
+    pub fn seen_by(&self, client: Arc<Client>, engine: Engine, identity: String) -> Arc<Self> {
+        Arc::new(Self {
+            client,
+            engine,
+            recent: self.recent.of(identity.clone()),
+            limits: self.limits.clone(),
+            identity,
+        })
+    }
+
+    /// Returns the API as an authenticated caller sees it; `None` stands for the daemon itself.
+    pub fn for_caller(&self, mut behalf: Option<Behalf>, daemon: Routes, engine: Engine) -> Arc<Self> {
+        let mut identity = String::new();
+        if let Some(behalf) = &mut behalf {
+            AUDIT_NAME.clone_into(&mut behalf.origin.via);
+            identity = match &behalf.caller {
+                // The managers identify a context and its rights by these.
+                Caller::Certified(peer, _) => {
+                    format!("{:?} {} {}", peer.role, peer.not_after_ns, peer.node_id)
+                }
+                // The user of a socket, or the name in a certificate of the daemon's own CA.
+                Caller::Local | Caller::Unknown(_) => format!("local {}", behalf.origin.user),
+            };
+        }
+        let client = Client::inside_for(behalf, daemon, self.client.timeout());
+        self.seen_by(Arc::new(client), engine, identity)
+    }
+
+    pub(super) fn client(&self) -> &Arc<Client> {
+        &self.client
+    }
+
+    /// Reads what a request for a way into a pod needs.
+    pub(super) async fn state_of_pod(&self, place: &ResourcePath) -> Result<State, Failure> {
+        let about = Target {
+            kind: place.kind,
+            space: place.space.clone(),
+            name: place.name.clone(),
+        };
+        let state = State::read(&self.client, "Pod", &place.space, &place.name).await;
+        state.map_err(|e| failure(e, &about))
+    }
+
+    pub(super) fn engine(&self) -> &Engine {
+        &self.engine
+    }
+
+    pub(super) fn recent(&self) -> &Recent {
+        &self.recent
+    }
+
+    pub(super) fn limits(&self) -> &Arc<Limits> {
+        &self.limits
+    }
+
+    /// Returns the client's part of one of the limits, which is empty at first.
+    pub(super) fn share(&self, of: &Room) -> Share {
+        of.share(&self.identity)
+    }
+
+    /// Answers a request.
+    pub async fn answer(self: &Arc<Self>, request: Request<Incoming>) -> Answer {
+        // Boxed, so that an idle connection's future does not reserve space for it.
+        let outcome = Box::pin(self.dispatch(request)).await;
+        outcome.unwrap_or_else(|failure| refusal(&failure))
+    }
+
+    async fn dispatch(self: &Arc<Self>, mut request: Request<Incoming>) -> Outcome {
+        let upgrade = request
+            .headers()
+            .contains_key(UPGRADE)
+            .then(|| hyper::upgrade::on(&mut request));
+        let call = Call::read(request).await?;
+        let page = Page::of(&call.path).ok_or_else(Failure::no_page)?;
+        if let Page::Object(place) = page {
+            return match (&call.method, place.part.as_str()) {
+                (&Method::POST, "") if place.kind.kind == review::KIND => {
+                    review::answer(self.client(), &call).await
+                }
+                (_, "exec" | "attach") => exec::open(self, &call, &place, upgrade).await,
+                (_, "portforward") => forward::open(self, &call, &place, upgrade).await,
+                (&Method::GET, "log") => logs::of_pod(self, &call, &place).await,
+                (&Method::GET, "") => self.read(&call, &place).await,
+                _ => self.write(call, place).await,
+            };
+        }
+        if call.method != Method::GET {
+            return Err(Failure::no_method(
+                "documents about the API can only be read",
+            ));
+        }
+        document(page)
+    }
+
+    /// Writes in a task of its own, so that the steps of a write are completed even if the client
+    /// disconnects.
+    async fn write(self: &Arc<Self>, call: Call, place: ResourcePath) -> Outcome {
+        let router = self.clone();
+        let work = tokio::spawn(async move { write::change(&router, &call, place).await });
+        work.await.unwrap_or_else(|error| {
+            Err(Failure::new(
+                500,
+                "InternalError",
+                format!("the write broke off: {error}"),
+            ))
+        })
+    }
+
+    async fn read(self: &Arc<Self>, call: &Call, place: &ResourcePath) -> Outcome {
+        if !place.kind.verbs.contains(&"get") {
+            return Err(Failure::no_method("this resource can only be created"));
+        }
+        if place.name.is_empty() && call.flag("watch") {
+            return watch::start(self, call, place).await;
+        }
+        let (kind, space) = (place.kind.kind, place.space.as_str());
+        let about = Target {
+            kind: place.kind,
+            space: space.to_owned(),
+            name: place.name.clone(),
+        };
+        if place.name.is_empty() {
+            return list::answer(self, call, place).await;
+        }
+        let state = State::read(self.client(), kind, space, &place.name).await;
+        let state = state.map_err(|e| failure(e, &about))?;
+        let found = view::find(kind, &state, space, &place.name);
+        let mut object = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
+        ports::fill(self, call, &mut object).await;
+        let object = match call.wants_table() {
+            true => list::tabled(call, kind, &[object], true),
+            false => object,
+        };
+        Ok(answered(200, &object))
+    }
+}
+
+fn document(page: Page) -> Outcome {
+    let document = match page {
+        Page::Versions => Some(discovery::versions()),
+        Page::Groups => Some(discovery::groups()),
+        Page::Group(group) => discovery::one_group(&group),
+        Page::Resources(group, version) => discovery::resources(&group, &version),
+        Page::OpenApiIndex => Some(openapi::index(&hash())),
+        Page::OpenApi(path) => openapi::document(&path),
+        Page::OpenApiV2 => return Ok(whole(200, openapi::V2_TYPE, openapi::V2)),
+        Page::Health => return Ok(whole(200, "text/plain", "ok")),
+        Page::Version => Some(version()),
+        Page::Object(_) => None,
+    };
+    let document = document.ok_or_else(Failure::no_page)?;
+    Ok(answer::json(200, &document))
+}
+
+/// Identifies the documents' content, so that clients read them again after an update.
+fn hash() -> String {
+    names::code(
+        &format!("{}{:?}", env!("CARGO_PKG_VERSION"), crate::kinds::KINDS),
+        10,
+    )
+}
+
+fn version() -> Value {
+    let (major, minor) = VERSION;
+    json!({
+        "major": major,
+        "minor": minor,
+        "gitVersion": format!("v{major}.{minor}.0+skep.{}", env!("CARGO_PKG_VERSION")),
+        "gitCommit": "",
+        "gitTreeState": "clean",
+        "buildDate": "1970-01-01T00:00:00Z",
+        "goVersion": "",
+        "compiler": "rustc",
+        "platform": format!("linux/{}", std::env::consts::ARCH),
+    })
+}

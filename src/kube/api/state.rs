@@ -1,0 +1,339 @@
+//! Reads the part of the swarm that a request needs.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use skep_proto::names::STACK_LABEL;
+use skep_proto::objects::Identified;
+use skep_proto::v1::{FilterTerm, Kind, LoadRequest, LoadResponse, Network, Node, Service, Task};
+use skep_proto::{Code, Result};
+use skep_client::{Client, term};
+
+use crate::kinds;
+use super::claims::{CLAIM, TEMPLATE, Volumes};
+use super::kept::{self, Kept};
+use super::{names, quota};
+
+/// Maximum services whose tasks are asked for by their ids; for more, all tasks are read.
+const SERVICES_MAX: usize = 100;
+
+/// Kinds whose objects have the name of their service. Others may concern any of the namespace.
+const WORKLOADS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob"];
+
+/// Estimate of the memory for an object, besides its texts and lists.
+const OBJECT_BYTES: usize = 1 << 10;
+
+/// Objects of the swarm, read one kind after the other.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// World version that all of it has at least.
+    pub version: u64,
+    /// When it was read, by the clock of this host, Unix ns.
+    pub read_at_ns: i64,
+    pub services: Vec<Service>,
+    pub tasks: BTreeMap<String, Vec<Task>>,
+    pub nodes: BTreeMap<String, Node>,
+    pub kept: Vec<Kept>,
+    pub volumes: Volumes,
+    /// Id of the ingress network, whose addresses are no service's own.
+    pub ingress: String,
+    /// Resource use of nodes and tasks.
+    pub load: LoadResponse,
+    /// Grants of the namespaces that have a ResourceQuota.
+    pub grants: BTreeMap<String, quota::Usage>,
+}
+
+/// Objects that are needed for a kind of Kubernetes' API.
+#[derive(Debug, Clone, Copy, Default)]
+struct Needs {
+    services: bool,
+    tasks: bool,
+    nodes: bool,
+    networks: bool,
+    /// Also kept objects; without it, and without services, only those of the kind itself.
+    kept: bool,
+    load: bool,
+    volumes: bool,
+}
+
+impl Needs {
+    fn of(kind: &str) -> Self {
+        let workload = Self {
+            services: true,
+            tasks: true,
+            ..Self::default()
+        };
+        match kind {
+            "Node" => Self {
+                nodes: true,
+                ..Self::default()
+            },
+            "Namespace" | "ServiceAccount" => Self {
+                services: true,
+                kept: true,
+                ..Self::default()
+            },
+            "HorizontalPodAutoscaler" => Self {
+                services: true,
+                kept: true,
+                load: true,
+                ..Self::default()
+            },
+            "PodDisruptionBudget" => Self {
+                kept: true,
+                ..workload
+            },
+            "Service" => Self {
+                services: true,
+                networks: true,
+                kept: true,
+                ..Self::default()
+            },
+            CLAIM => Self {
+                services: true,
+                nodes: true,
+                kept: true,
+                volumes: true,
+                ..Self::default()
+            },
+            "Pod" | "Event" => Self {
+                nodes: true,
+                ..workload
+            },
+            "EndpointSlice" | "Endpoints" => Self {
+                networks: true,
+                kept: true,
+                nodes: true,
+                ..workload
+            },
+            "NodeMetrics" => Self {
+                nodes: true,
+                load: true,
+                ..Self::default()
+            },
+            "PodMetrics" => Self {
+                nodes: true,
+                load: true,
+                ..workload
+            },
+            "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet" | "ControllerRevision"
+            | "Job" | "CronJob" => workload,
+            _ => Self {
+                kept: true,
+                ..Self::default()
+            },
+        }
+    }
+}
+
+/// Returns the kinds of the swarm's objects whose changes may change those of a kind of Kubernetes'
+/// API.
+pub(super) fn sources(kind: &str) -> Vec<Kind> {
+    let needs = Needs::of(kind);
+    let sources = [
+        (needs.services, Kind::Service),
+        (needs.tasks, Kind::Task),
+        (needs.kept, Kind::Config),
+        (needs.volumes, Kind::Volume),
+        // Others have only names of nodes.
+        (kind == "Node", Kind::Node),
+    ];
+    let needed = sources.into_iter().filter(|(is_needed, _)| *is_needed);
+    needed.map(|(_, source)| source).collect()
+}
+
+impl State {
+    /// Returns about how much memory it takes, without kept objects, bytes.
+    pub fn bytes(&self) -> usize {
+        // Decoded, fields take about twice as much.
+        let one = |length: usize| OBJECT_BYTES + 2 * length;
+        let tasks = self.tasks.values().flatten();
+        let tasks: usize = tasks.map(|task| one(task.encoded_len())).sum();
+        let services = self.services.iter();
+        let services: usize = services.map(|service| one(service.encoded_len())).sum();
+        let nodes = self.nodes.values();
+        let nodes: usize = nodes.map(|node| one(node.encoded_len())).sum();
+        let volumes = self.volumes.count() * OBJECT_BYTES;
+        tasks + services + nodes + volumes + one(self.load.encoded_len())
+    }
+
+    /// Reads what is needed for objects of `kind` in the namespace `space` (empty: in all). With a
+    /// `name`, only what is needed for that object, as far as it can be told.
+    pub async fn read(client: &Client, kind: &str, space: &str, name: &str) -> Result<Self> {
+        // First, because what is read later may only be newer.
+        let version = client.mark().await?.version;
+        Self::since(version, client, kind, space, name).await
+    }
+
+    /// Reads as [`Self::read`] does, for callers that know a version that the World has reached.
+    pub async fn since(
+        version: u64,
+        client: &Client,
+        kind: &str,
+        space: &str,
+        name: &str,
+    ) -> Result<Self> {
+        let needs = Needs::of(kind);
+        let read_at_ns = jiff::Timestamp::now().as_nanosecond();
+        let mut state = Self {
+            version,
+            read_at_ns: i64::try_from(read_at_ns).unwrap_or(i64::MAX),
+            ..Self::default()
+        };
+        if needs.services {
+            let is_named = !name.is_empty() && !space.is_empty();
+            let is_one = is_named && WORKLOADS.contains(&kind);
+            if is_one {
+                state.services = one(client, &names::service(space, name)).await?;
+            }
+            // A Job may also be a run of a CronJob.
+            if !is_one || (kind == "Job" && state.services.is_empty()) {
+                state.services = match kind {
+                    "Namespace" => client.services_in_brief(of_space(name)).await?,
+                    "ServiceAccount" => client.services_in_brief(of_space(space)).await?,
+                    _ => services(client, space).await?,
+                };
+            }
+            if kind == "Pod" {
+                // A pod's name begins with that of its workload.
+                let services = &mut state.services;
+                services
+                    .retain(|service| name.is_empty() || name.starts_with(names::of(service).1));
+            }
+        }
+        if needs.tasks {
+            for task in tasks(client, &state.services).await? {
+                let of_service = state.tasks.entry(task.service_id.clone()).or_default();
+                of_service.push(task);
+            }
+        }
+        if needs.nodes {
+            let nodes = client.nodes(Vec::new()).await?.into_iter();
+            state.nodes = nodes.map(|node| (node.id().to_owned(), node)).collect();
+        }
+        if needs.volumes {
+            state.volumes = Volumes::read(client, &state.nodes).await?;
+        }
+        if needs.networks {
+            let networks = client.networks(Vec::new()).await?;
+            let ingress = networks.iter().find(|network| network.is_ingress());
+            state.ingress = ingress.map(Network::id).unwrap_or_default().to_owned();
+        }
+        if needs.load {
+            let request = LoadRequest {
+                without_tasks: !needs.tasks,
+                ..LoadRequest::default()
+            };
+            state.load = client.load(request).await?;
+        }
+        if needs.kept {
+            state.kept = state.kept_for(client, kind, space, name).await?;
+        }
+        if kind == quota::KIND && !state.kept.is_empty() {
+            let cluster = client.cluster().await?;
+            for kept in &state.kept {
+                let space = crate::text(&kept.record.object, "/metadata/namespace");
+                let used = Box::pin(client.quotas_used(space)).await?;
+                state
+                    .grants
+                    .insert(space.to_owned(), (cluster.grant(space), used));
+            }
+        }
+        Ok(state)
+    }
+
+    /// Reads the kept objects that are needed for those of a kind.
+    async fn kept_for(
+        &self,
+        client: &Client,
+        kind: &str,
+        space: &str,
+        name: &str,
+    ) -> Result<Vec<Kept>> {
+        let wanted = match kind {
+            "EndpointSlice" | "Endpoints" => "Service",
+            kind => kind,
+        };
+        if kind == "ServiceAccount" {
+            // Each namespace has one from the beginning.
+            let mut all = kept::list(client, Some("Namespace"), None).await?;
+            let space = Some(space).filter(|space| !space.is_empty());
+            all.extend(kept::list(client, Some(kind), space).await?);
+            return Ok(all);
+        }
+        if kind == CLAIM {
+            let space = Some(space).filter(|space| !space.is_empty());
+            let mut all = match space.filter(|_| !name.is_empty()) {
+                Some(space) => kept::outlines(client, kind, space, name).await?,
+                None => kept::list(client, Some(kind), space).await?,
+            };
+            all.extend(kept::list(client, Some(TEMPLATE), space).await?);
+            return Ok(all);
+        }
+        let is_namespaced = kinds::named(kind).is_none_or(|kind| kind.is_namespaced);
+        if !name.is_empty() && wanted == kind && !(is_namespaced && space.is_empty()) {
+            let found = kept::one(client, kind, space, name).await?;
+            // A workload's published ports are a Service of its name unless another one selects it.
+            let has_ports = |service: &Service| {
+                names::of(service) == (space, name) && !service.published().is_empty()
+            };
+            if found.is_some() || kind != "Service" || !self.services.iter().any(has_ports) {
+                return Ok(found.into_iter().collect());
+            }
+        }
+        let space = Some(space).filter(|space| !space.is_empty());
+        kept::list(client, Some(wanted), space).await
+    }
+}
+
+/// Lists the tasks of some services.
+async fn tasks(client: &Client, services: &[Service]) -> Result<Vec<Task>> {
+    if services.is_empty() {
+        return Ok(Vec::new());
+    }
+    if services.len() <= SERVICES_MAX {
+        let terms = services.iter().map(|s| term("service", s.id())).collect();
+        match client.tasks(terms).await {
+            // One of them was removed meanwhile.
+            Err(error) if error.code() == Code::NotFound => {}
+            found => return found,
+        }
+    }
+    client.tasks(Vec::new()).await
+}
+
+/// Returns an empty list if what was asked for does not exist any more.
+fn or_none<T>(found: Result<Vec<T>>) -> Result<Vec<T>> {
+    match found {
+        Err(error) if error.code() == Code::NotFound => Ok(Vec::new()),
+        found => found,
+    }
+}
+
+/// Returns the service with exactly this name.
+async fn one(client: &Client, name: &str) -> Result<Vec<Service>> {
+    let found = client.service(name).await.map(|service| vec![service]);
+    // A reference may also be an id or the beginning of one.
+    let mut found = match found {
+        Err(error) if error.code() == Code::Ambiguous => Vec::new(),
+        found => or_none(found)?,
+    };
+    found.retain(|service| service.name() == name);
+    Ok(found)
+}
+
+/// Returns the conditions on the services of a namespace; those of `default` have no stack, which
+/// cannot be asked for.
+fn of_space(space: &str) -> Vec<FilterTerm> {
+    match space {
+        "" | names::DEFAULT => Vec::new(),
+        space => vec![term("label", &format!("{STACK_LABEL}={space}"))],
+    }
+}
+
+/// Lists the services of a namespace; empty: of all.
+pub(super) async fn services(client: &Client, space: &str) -> Result<Vec<Service>> {
+    let mut services = client.services(of_space(space)).await?;
+    services.retain(|service| space.is_empty() || names::of(service).0 == space);
+    Ok(services)
+}

@@ -1,0 +1,122 @@
+//! Requests that turn their connection into streams: WebSockets, and SPDY for older clients.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use hyper::StatusCode;
+use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue, UPGRADE};
+
+use crate::socket;
+use super::answer::{Answer, whole};
+
+/// Headers with the protocols that a client offers, and that the server has chosen.
+const OF_WEBSOCKETS: HeaderName = HeaderName::from_static("sec-websocket-protocol");
+const OF_SPDY: HeaderName = HeaderName::from_static("x-stream-protocol-version");
+
+/// Protocol of the connection after the upgrade.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Carrier {
+    /// WebSocket messages that begin with the number of their stream.
+    WebSocket,
+    /// SPDY within WebSocket messages.
+    Tunnel,
+    Spdy,
+}
+
+/// A protocol by its name, with what carries it.
+pub(super) type Protocol = (Carrier, &'static str);
+
+/// Chooses the first of `known` that the client offers, too; `None` if there is none.
+fn chosen(headers: &HeaderMap, known: &[Protocol]) -> Option<Protocol> {
+    let wanted = headers.get(UPGRADE)?.to_str().ok()?;
+    let is_spdy = wanted.eq_ignore_ascii_case("SPDY/3.1");
+    let offers = headers.get_all(if is_spdy { OF_SPDY } else { OF_WEBSOCKETS });
+    let offers = offers.iter().filter_map(|value| value.to_str().ok());
+    let offers: Vec<&str> = offers.flat_map(|v| v.split(',')).map(str::trim).collect();
+    let fits = |(carrier, name): &&Protocol| {
+        (*carrier == Carrier::Spdy) == is_spdy && offers.contains(name)
+    };
+    known.iter().find(fits).copied()
+}
+
+/// Returns what carries the streams, and the response after which they begin.
+pub(super) fn switch(headers: &HeaderMap, known: &[Protocol]) -> Option<(Carrier, Answer)> {
+    let (carrier, protocol) = chosen(headers, known)?;
+    let mut answer = whole(101, "text/plain", "");
+    *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    let fields = answer.headers_mut();
+    fields.clear();
+    fields.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    let protocol = HeaderValue::from_static(protocol);
+    if carrier == Carrier::Spdy {
+        fields.insert(UPGRADE, HeaderValue::from_static("SPDY/3.1"));
+        fields.insert(OF_SPDY, protocol);
+        return Some((carrier, answer));
+    }
+    fields.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    fields.insert(OF_WEBSOCKETS, protocol);
+    let key = headers.get("sec-websocket-key").map(HeaderValue::as_bytes);
+    let key = [key.unwrap_or_default(), socket::ACCEPT.as_bytes()].concat();
+    let hash = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, &key);
+    if let Ok(accept) = HeaderValue::from_str(&BASE64_STANDARD.encode(hash)) {
+        fields.insert("sec-websocket-accept", accept);
+    }
+    Some((carrier, answer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KNOWN: &[Protocol] = &[
+        (Carrier::WebSocket, "v5"),
+        (Carrier::WebSocket, "v4"),
+        (Carrier::Spdy, "v4"),
+    ];
+
+    fn headers(fields: &[(&'static str, &'static str)]) -> HeaderMap {
+        let fields = fields.iter().map(|(name, value)| {
+            (
+                HeaderName::from_static(name),
+                HeaderValue::from_static(value),
+            )
+        });
+        let mut headers = HeaderMap::new();
+        for (name, value) in fields {
+            headers.append(name, value);
+        }
+        headers
+    }
+
+    #[test]
+    fn the_best_protocol_that_both_know_is_chosen() {
+        let socket = headers(&[
+            ("upgrade", "websocket"),
+            ("sec-websocket-protocol", "v3, v4"),
+        ]);
+        assert_eq!(chosen(&socket, KNOWN), Some((Carrier::WebSocket, "v4")));
+        // Older clients send a header for each protocol.
+        let spdy = headers(&[
+            ("upgrade", "SPDY/3.1"),
+            ("x-stream-protocol-version", "v4"),
+            ("x-stream-protocol-version", "v3"),
+        ]);
+        assert_eq!(chosen(&spdy, KNOWN), Some((Carrier::Spdy, "v4")));
+        assert_eq!(chosen(&spdy, &KNOWN[..2]), None);
+        assert_eq!(chosen(&headers(&[("upgrade", "h2c")]), KNOWN), None);
+        assert_eq!(chosen(&HeaderMap::new(), KNOWN), None);
+    }
+
+    #[test]
+    fn a_websocket_is_accepted_by_the_hash_of_its_key() {
+        // The key and its hash are the example of RFC 6455.
+        let asked = headers(&[
+            ("upgrade", "websocket"),
+            ("sec-websocket-protocol", "v5"),
+            ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="),
+        ]);
+        let (_, answer) = switch(&asked, KNOWN).unwrap();
+        assert_eq!(answer.status(), 101);
+        let accept = &answer.headers()["sec-websocket-accept"];
+        assert_eq!(accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+    }
+}

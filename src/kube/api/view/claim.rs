@@ -1,0 +1,168 @@
+//! Claims: those that were written, and those of StatefulSets, with the state of their volumes.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::Node;
+
+use crate::patch::merge;
+use crate::text;
+use super::super::claims::{CLAIM, Claims, Template};
+use super::super::names;
+use super::super::state::State;
+use super::workload::Workload;
+use super::{Wanted, condition, identify, kept, object, time};
+use crate::import::claim::Owner;
+
+/// Annotation with the node that has a claim's data.
+const NODE: &str = "volume.kubernetes.io/selected-node";
+
+/// Returns the wanted claims.
+pub(super) fn objects(state: &State, wanted: Wanted<'_>) -> Vec<Value> {
+    let stored = state.kept.iter();
+    let stored = stored.map(|kept| text(&kept.record.object, "/metadata/namespace"));
+    let running = state.services.iter().map(|service| names::of(service).0);
+    let mut spaces: BTreeSet<&str> = stored.chain(running).collect();
+    spaces.retain(|space| ["", space].contains(&wanted.space));
+    let mut all = Vec::new();
+    for space in spaces {
+        let claims = Claims::of(state, space);
+        let mut own = Vec::new();
+        for (owner, stored) in &claims.kept {
+            if matches!(owner, Owner::Claim(name) if wanted.includes(space, name)) {
+                own.push(kept::shown(stored));
+            }
+        }
+        for (owner, template) in &claims.templates {
+            let names = claims.ordinals(owner).into_iter();
+            let names = names.map(|ordinal| format!("{}-{ordinal}", owner.name()));
+            let names = names.filter(|name| {
+                wanted.includes(space, name)
+                    && !claims.kept.contains_key(&Owner::Claim(name.clone()))
+                    && claims.bindings.template_of(name).map(|(first, _)| first) == Some(owner)
+                    && !is_removing(&claims, name)
+            });
+            own.extend(names.map(|name| derived(&claims, template, &name)));
+        }
+        for claim in &mut own {
+            fill(claim, &claims, state);
+        }
+        all.append(&mut own);
+    }
+    all
+}
+
+fn is_removing(claims: &Claims<'_>, claim: &str) -> bool {
+    let mut volumes = claims.volumes_of(claim).into_iter();
+    volumes.any(|name| claims.volumes.is_removing(&name))
+}
+
+/// Returns the claim of one pod of a StatefulSet.
+fn derived(claims: &Claims<'_>, template: &Template<'_>, name: &str) -> Value {
+    let mut volumes = claims.volumes_of(name).into_iter();
+    let volume = volumes.find_map(|name| claims.volumes.record(&name));
+    let meta = volume.map_or(template.meta, |volume| volume.meta());
+    let mut claim = template.object.clone();
+    merge(&mut claim, &json!({"apiVersion": "v1", "kind": CLAIM}));
+    let code = names::code(&format!("{}/{name}", claims.space), 13);
+    identify(
+        &mut claim,
+        &[
+            ("name", json!(name)),
+            ("uid", json!(format!("claim-{code}"))),
+            ("resourceVersion", json!(template.meta.version.to_string())),
+            ("creationTimestamp", time(meta.created_at_ns)),
+        ],
+    );
+    claim
+}
+
+/// Adds the volume, its node and the status. A claim that no pod has mounted yet is bound as well,
+/// because `helm --wait` waits for that.
+fn fill(claim: &mut Value, claims: &Claims<'_>, state: &State) {
+    let name = text(claim, "/metadata/name");
+    let names = claims.volumes_of(name);
+    let volumes = claims.volumes;
+    let shown = names.iter().find(|name| volumes.is_kept(name));
+    let shown = shown.or(names.first()).map_or("", String::as_str);
+    let records = || names.iter().filter_map(|name| volumes.record(name));
+    let lost = records().find_map(|volume| {
+        let copy = volume.current()?;
+        let why = match state.nodes.contains_key(&copy.node_id) {
+            false => "was removed from the swarm",
+            true if copy.missing => "no longer has it",
+            true => return None,
+        };
+        let (name, host) = (&volume.name, &copy.hostname);
+        Some(format!(
+            "volume {name} was on {host}, which {why}: skep volume recover {name} restores its \
+             backup, skep volume abandon {name} starts empty"
+        ))
+    });
+    let (phase, problem) = match lost {
+        _ if is_removing(claims, name) => {
+            let why = "pods still use the data of the deleted claim of this name, which goes when \
+                       they have ended";
+            ("Pending", Some(("VolumeDeleted", why.to_owned())))
+        }
+        Some(why) => ("Lost", Some(("VolumeLost", why))),
+        None => ("Bound", None),
+    };
+    let since = records().map(|volume| volume.meta().updated_at_ns).max();
+    let conditions = problem.map(|(reason, why)| {
+        [condition(
+            "Available",
+            false,
+            reason,
+            &why,
+            since.unwrap_or_default(),
+        )]
+    });
+    let copy = volumes.record(shown).and_then(|volume| volume.current());
+    let node = match (copy, volumes.holders(shown).as_slice()) {
+        (Some(copy), _) => {
+            let node = state.nodes.get(&copy.node_id);
+            Some(node.map_or(copy.hostname.as_str(), Node::hostname))
+        }
+        (None, [id]) => state.nodes.get(*id).map(Node::hostname),
+        (None, _) => None,
+    };
+    let versions = records().flat_map(|v| [v.meta().version, v.meta().status_version]);
+    let own = text(claim, "/metadata/resourceVersion").parse().ok();
+    let version = versions.chain(own).max().unwrap_or_default();
+    let given = |name: &str| claim.pointer(&format!("/spec/{name}")).cloned();
+    let more = json!({
+        "metadata": {"resourceVersion": version.to_string()},
+        "spec": {
+            "volumeName": given("volumeName").unwrap_or_else(|| json!(shown)),
+            "volumeMode": given("volumeMode").unwrap_or_else(|| json!("Filesystem")),
+        },
+        "status": object([
+            ("phase", json!(phase)),
+            ("accessModes", json!(given("accessModes"))),
+            ("capacity", json!(given("resources/requests"))),
+            ("conditions", json!(conditions)),
+        ]),
+    });
+    merge(claim, &more);
+    if node.is_some() || claim.pointer("/metadata/annotations").is_some() {
+        merge(claim, &json!({"metadata": {"annotations": {NODE: node}}}));
+    }
+}
+
+/// Adds the claims of a StatefulSet's pod to the volumes in its spec.
+pub(super) fn add_to_pod(spec: &mut Value, workload: &Workload<'_>, pod: &str) {
+    let templates = workload.record.object.pointer("/spec/volumeClaimTemplates");
+    let (Some(Value::Array(templates)), Value::Object(spec)) = (templates, spec) else {
+        return;
+    };
+    let names = templates.iter().map(|own| text(own, "/metadata/name"));
+    let names: BTreeSet<&str> = names.collect();
+    if let Value::Array(volumes) = spec.entry("volumes").or_insert_with(|| json!([])) {
+        volumes.retain(|volume| !names.contains(text(volume, "/name")));
+        volumes.extend(names.iter().map(|name| {
+            json!({"name": name, "persistentVolumeClaim": {"claimName": format!("{name}-{pod}")}})
+        }));
+    }
+}

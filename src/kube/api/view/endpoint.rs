@@ -1,0 +1,182 @@
+//! Addresses of the tasks behind each Service: as EndpointSlices, and as the older Endpoints.
+//! `kubectl describe service` reads the first since 1.31, and the second before.
+
+use serde_json::{Map, Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Task, TaskState};
+
+use crate::patch::merge;
+use crate::text;
+use super::super::state::State;
+use super::selection::Selection;
+use super::service::{self, selector, target};
+use super::workload::Workload;
+use super::{object, pod};
+
+/// Label of a slice with the name of the Service.
+const SERVICE: &str = "kubernetes.io/service-name";
+
+/// A Service with the workload that it leads to.
+struct Front<'a> {
+    service: &'a Value,
+    workload: Option<&'a Workload<'a>>,
+    state: &'a State,
+}
+
+/// Returns the EndpointSlices of all Services in a namespace, or in all.
+pub(super) fn slices(state: &State, space: &str) -> Vec<Value> {
+    each(state, space, |front| front.slice())
+}
+
+/// Returns the Endpoints of all Services in a namespace, or in all.
+pub(super) fn whole(state: &State, space: &str) -> Vec<Value> {
+    each(state, space, |front| front.endpoints())
+}
+
+fn each(state: &State, space: &str, make: fn(&Front<'_>) -> Value) -> Vec<Value> {
+    let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::of).collect();
+    let selection = Selection::of(&workloads);
+    let services = service::objects(state, space);
+    // Kubernetes leaves the addresses of a Service without a selector to its author.
+    let services = services.iter().filter(|service| {
+        let selector = service.pointer("/spec/selector").and_then(Value::as_object);
+        selector.is_some_and(|selector| !selector.is_empty())
+    });
+    let objects = services.map(|service| {
+        let space = text(service, "/metadata/namespace");
+        make(&Front {
+            service,
+            workload: selection.selected(space, &selector(service)).next(),
+            state,
+        })
+    });
+    objects.collect()
+}
+
+impl Front<'_> {
+    /// Returns the tasks that have an address, with their pod's reference and all their addresses.
+    fn tasks(&self) -> impl Iterator<Item = (&Task, Value, &[String])> {
+        let workload = self.workload.into_iter();
+        workload.flat_map(|workload| {
+            let live = workload.tasks(self.state).iter().filter(|t| t.is_live());
+            live.filter_map(|task| {
+                let mut networks = task.addresses.iter();
+                let network = networks.find(|addr| addr.network_id != self.state.ingress)?;
+                let pod = json!({
+                    "kind": "Pod",
+                    "namespace": workload.space,
+                    "name": pod::name(workload, task),
+                    "uid": task.id(),
+                });
+                Some((task, pod, network.addrs.as_slice())).filter(|(.., addrs)| !addrs.is_empty())
+            })
+        })
+    }
+
+    fn node(&self, task: &Task) -> Value {
+        let node = self.state.nodes.get(&task.node_id);
+        node.map_or(Value::Null, |node| json!(node.hostname()))
+    }
+
+    /// Returns the ports of the containers, by the names that the Service gives them.
+    fn ports(&self) -> Vec<Value> {
+        let ports = self
+            .service
+            .pointer("/spec/ports")
+            .and_then(Value::as_array);
+        let ports = ports.into_iter().flatten().map(|port| {
+            let number = self.workload.and_then(|w| target(port, w.template()));
+            object([
+                // kubectl needs one, though it may be empty.
+                ("name", json!(text(port, "/name"))),
+                ("port", json!(number)),
+                (
+                    "protocol",
+                    port.get("protocol").cloned().unwrap_or_default(),
+                ),
+                (
+                    "appProtocol",
+                    port.get("appProtocol").cloned().unwrap_or_default(),
+                ),
+            ])
+        });
+        ports.collect()
+    }
+
+    /// Returns the metadata of an object that belongs to the Service and has its labels.
+    fn metadata(&self, name: &str, what: &str, more: &Value) -> Value {
+        let of = |pointer| text(self.service, pointer);
+        let labels = self.service.pointer("/metadata/labels");
+        let mut labels = labels.cloned().unwrap_or_else(|| Map::new().into());
+        merge(&mut labels, more);
+        json!({
+            "name": name,
+            "namespace": of("/metadata/namespace"),
+            "uid": format!("{}-{what}", of("/metadata/uid")),
+            "resourceVersion": self.state.version.to_string(),
+            "creationTimestamp": of("/metadata/creationTimestamp"),
+            "labels": labels,
+        })
+    }
+
+    fn slice(&self) -> Value {
+        let endpoints = self.tasks().map(|(task, pod, addrs)| {
+            let is_ready = is_ready(task);
+            object([
+                ("addresses", json!(addrs)),
+                (
+                    "conditions",
+                    json!({"ready": is_ready, "serving": is_ready, "terminating": false}),
+                ),
+                ("nodeName", self.node(task)),
+                ("targetRef", pod),
+            ])
+        });
+        let name = text(self.service, "/metadata/name");
+        json!({
+            "apiVersion": "discovery.k8s.io/v1",
+            "kind": "EndpointSlice",
+            "metadata": self.metadata(&format!("{name}-tasks"), "slice", &json!({SERVICE: name})),
+            "addressType": "IPv4",
+            "endpoints": endpoints.collect::<Vec<_>>(),
+            "ports": self.ports(),
+        })
+    }
+
+    fn endpoints(&self) -> Value {
+        let (mut ready, mut others) = (Vec::new(), Vec::new());
+        for (task, pod, addrs) in self.tasks() {
+            let address = object([
+                ("ip", json!(addrs.first())),
+                ("nodeName", self.node(task)),
+                ("targetRef", pod),
+            ]);
+            match is_ready(task) {
+                true => ready.push(address),
+                false => others.push(address),
+            }
+        }
+        let some = |all: Vec<Value>| match all.is_empty() {
+            true => Value::Null,
+            false => Value::Array(all),
+        };
+        let subset = (ready.len() + others.len() > 0).then(|| {
+            object([
+                ("addresses", some(ready)),
+                ("notReadyAddresses", some(others)),
+                ("ports", some(self.ports())),
+            ])
+        });
+        let name = text(self.service, "/metadata/name");
+        object([
+            ("apiVersion", json!("v1")),
+            ("kind", json!("Endpoints")),
+            ("metadata", self.metadata(name, "endpoints", &json!({}))),
+            ("subsets", some(subset.into_iter().collect())),
+        ])
+    }
+}
+
+fn is_ready(task: &Task) -> bool {
+    task.state() == TaskState::Running
+}

@@ -1,0 +1,123 @@
+//! Events of workloads and of their pods, as `kubectl describe` shows them: derived from the last update
+//! and from the present tasks.
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::TaskState;
+use skep_proto::v1::update_status::State as Update;
+
+use crate::text;
+use super::super::names;
+use super::super::state::State;
+use super::workload::Workload;
+use super::{pod, time};
+
+/// Something that happened to an object.
+struct Happened<'a> {
+    /// Whether somebody should look after it.
+    is_warning: bool,
+    reason: &'a str,
+    message: &'a str,
+    at_ns: i64,
+}
+
+/// Returns the events of a workload and of its pods.
+pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+    let mut events = Vec::from_iter(update(workload));
+    let failures = pod::Failures::of(workload.tasks(state));
+    for task in workload.tasks(state).iter().filter(|task| task.is_live()) {
+        let about = json!({
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "name": pod::name(workload, task),
+            "namespace": workload.space,
+            "uid": task.id(),
+        });
+        let version = task.meta().status_version;
+        let mut tell = |is_warning: bool, reason: &str, message: &str, at_ns: i64| {
+            let happened = Happened {
+                is_warning,
+                reason,
+                message,
+                at_ns,
+            };
+            events.push(event(&about, version, &happened));
+        };
+        let created = task.meta().created_at_ns;
+        if let Some(node) = state.nodes.get(&task.node_id) {
+            let message = format!("assigned to node {}", node.hostname());
+            tell(false, "Scheduled", &message, created);
+        } else if let Some(verdict) = &task.verdict {
+            tell(true, "FailedScheduling", &verdict.summary, verdict.at_ns);
+        }
+        if task
+            .restarts
+            .as_ref()
+            .is_some_and(|restarts| restarts.in_a_row > 0)
+            && let Some(error) = failures.before(task)
+        {
+            tell(true, "BackOff", error, created);
+        }
+        let status = task.status.clone().unwrap_or_default();
+        if task.state() == TaskState::Running {
+            let container = text(workload.template(), "/spec/containers/0/name");
+            let message = format!("started container {container}");
+            tell(false, "Started", &message, status.at_ns);
+        }
+    }
+    events
+}
+
+/// Returns the event of the workload's last update.
+fn update(workload: &Workload<'_>) -> Option<Value> {
+    let service = workload.service;
+    let update = service.update_status.as_ref()?;
+    let has_failed = !update.first_failure.is_empty();
+    let (reason, is_warning) = match update.state() {
+        Update::Updating | Update::Canary => ("Updating", false),
+        Update::Completed => ("Updated", false),
+        Update::Paused => ("UpdatePaused", !update.by_operator),
+        Update::RollbackPaused => ("RollbackPaused", has_failed || !update.by_operator),
+        Update::RollbackStarted | Update::RollbackCompleted => ("RolledBack", has_failed),
+    };
+    let about = json!({
+        "apiVersion": text(&workload.record.object, "/apiVersion"),
+        "kind": workload.kind,
+        "name": workload.name,
+        "namespace": workload.space,
+        "uid": service.id(),
+    });
+    let happened = Happened {
+        is_warning,
+        reason,
+        message: &update.message,
+        at_ns: update.state_since_ns.max(update.started_at_ns),
+    };
+    Some(event(&about, service.meta().status_version, &happened))
+}
+
+/// Returns the event about an object at this version of the World.
+fn event(about: &Value, version: u64, happened: &Happened<'_>) -> Value {
+    let of = |pointer| text(about, pointer);
+    let at = time(happened.at_ns);
+    let code = names::code(&format!("{}{}", of("/uid"), happened.reason), 12);
+    json!({
+        "apiVersion": "v1",
+        "kind": "Event",
+        "metadata": {
+            "name": format!("{}.{code}", of("/name")),
+            "namespace": of("/namespace"),
+            "uid": code,
+            "resourceVersion": version.to_string(),
+            "creationTimestamp": at,
+        },
+        "involvedObject": about,
+        "type": if happened.is_warning { "Warning" } else { "Normal" },
+        "reason": happened.reason,
+        "message": happened.message,
+        "source": {"component": "skep"},
+        "firstTimestamp": at,
+        "lastTimestamp": at,
+        "count": 1,
+    })
+}

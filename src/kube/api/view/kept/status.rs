@@ -1,0 +1,143 @@
+//! Status of kept objects, which is that of the workloads that they concern.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use skep_proto::bases::{cpu_base, memory_base};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Load, LoadPoint, TaskSpec};
+
+use crate::patch::merge;
+use crate::selector::Labels;
+use crate::text;
+use super::super::super::quota;
+use super::super::super::state::State;
+use super::super::object;
+use super::super::selection::Selection;
+use super::super::status::Counts;
+use super::super::workload::Workload;
+
+/// CPU target of an autoscaler without metrics, percent, as in Kubernetes.
+const TARGET: u64 = 80;
+
+/// Workloads that objects may concern, with the loads of their services by id.
+struct Around<'a> {
+    workloads: Selection<'a>,
+    loads: BTreeMap<&'a str, &'a Load>,
+    state: &'a State,
+}
+
+/// Adds the status to objects of kinds that have one, and the fields that Kubernetes sets there.
+pub(super) fn fill(kind: &str, objects: &mut [Value], state: &State) {
+    let status: fn(&Value, &Around<'_>) -> Value = match kind {
+        "HorizontalPodAutoscaler" => scaler,
+        "PodDisruptionBudget" => budget,
+        quota::KIND => |object, around| {
+            let usage = around.state.grants.get(text(object, "/metadata/namespace"));
+            usage.map_or_else(|| json!({}), |usage| quota::status(object, usage))
+        },
+        _ => return,
+    };
+    let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::of).collect();
+    let loads = state.load.services.iter();
+    let around = Around {
+        workloads: Selection::of(&workloads),
+        loads: loads.map(|load| (load.id.as_str(), load)).collect(),
+        state,
+    };
+    for object in objects {
+        let more = status(object, &around);
+        merge(object, &more);
+    }
+}
+
+/// Returns a field of the spec as it was written, or its default.
+fn or_default(object: &Value, name: &str, default: Value) -> Value {
+    let given = object.pointer(&format!("/spec/{name}"));
+    given.cloned().unwrap_or(default)
+}
+
+fn scaler(scaler: &Value, around: &Around<'_>) -> Value {
+    let of = |pointer| text(scaler, pointer);
+    let target = around.workloads.named(
+        of("/metadata/namespace"),
+        of("/spec/scaleTargetRef/kind"),
+        of("/spec/scaleTargetRef/name"),
+    );
+    let cpu = json!([{"type": "Resource", "resource": {
+        "name": "cpu", "target": {"type": "Utilization", "averageUtilization": TARGET},
+    }}]);
+    let metrics = or_default(scaler, "metrics", cpu);
+    let spec =
+        json!({"minReplicas": or_default(scaler, "minReplicas", json!(1)), "metrics": metrics});
+    let Some(workload) = target else {
+        let condition = json!({
+            "type": "AbleToScale",
+            "status": "False",
+            "reason": "FailedGetScale",
+            "message": "there is no workload of this kind and name",
+        });
+        return json!({"spec": spec, "status": {"conditions": [condition]}});
+    };
+    let service = workload.service;
+    let load = around.loads.get(service.id());
+    let load = load
+        .and_then(|load| load.points.last())
+        .filter(|point| point.tasks > 0);
+    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    let metrics = metrics.as_array().into_iter().flatten().map(|metric| {
+        let name = text(metric, "/resource/name");
+        let percent = load.and_then(|load| percent(name, load, task));
+        let current = object([("averageUtilization", json!(percent))]);
+        json!({"type": "Resource", "resource": {"name": name, "current": current}})
+    });
+    json!({"spec": spec, "status": {
+        "observedGeneration": scaler.pointer("/metadata/generation"),
+        "currentReplicas": service.replicas(),
+        "desiredReplicas": service.replicas(),
+        "currentMetrics": metrics.collect::<Vec<_>>(),
+    }})
+}
+
+/// Returns the average use of the tasks, in percent of what scaling by load compares it with.
+fn percent(metric: &str, load: &LoadPoint, task: Option<&TaskSpec>) -> Option<i64> {
+    let (used, base) = match metric {
+        "cpu" => (load.nano_cpus, cpu_base(task)),
+        "memory" => (load.memory_bytes, memory_base(task)?),
+        _ => return None,
+    };
+    let all = base.saturating_mul(i64::from(load.tasks));
+    used.saturating_mul(100).checked_div(all)
+}
+
+/// A budget allows as many disruptions as its services still let Skep cause.
+fn budget(budget: &Value, around: &Around<'_>) -> Value {
+    let selector = Labels::of(budget.pointer("/spec/selector").unwrap_or(&Value::Null));
+    let space = text(budget, "/metadata/namespace");
+    let (mut expected, mut healthy, mut desired, mut allowed) = (0, 0, 0, 0);
+    for workload in around.workloads.selected(space, &selector) {
+        let service = workload.service;
+        let counts = Counts::of(
+            workload.tasks(around.state).iter(),
+            service.template_version,
+        );
+        let wanted = match service.is_global() {
+            true => counts.live,
+            false => usize::try_from(service.replicas()).unwrap_or(usize::MAX),
+        };
+        let missing = service.spec.as_ref().and_then(|spec| spec.max_unavailable);
+        let missing = missing.map_or(wanted, |most| usize::try_from(most).unwrap_or(usize::MAX));
+        let least = wanted.saturating_sub(missing);
+        expected += wanted;
+        healthy += counts.ready;
+        desired += least;
+        allowed += counts.ready.saturating_sub(least);
+    }
+    json!({"status": {
+        "observedGeneration": budget.pointer("/metadata/generation"),
+        "expectedPods": expected,
+        "currentHealthy": healthy,
+        "desiredHealthy": desired,
+        "disruptionsAllowed": allowed,
+    }})
+}

@@ -1,0 +1,207 @@
+//! The swarm as Kubernetes' objects. What was made by `skep` or Docker's clients is shown as well, by
+//! objects that are derived from its services.
+
+mod claim;
+mod container;
+mod endpoint;
+mod event;
+mod kept;
+mod node;
+mod pod;
+mod replicaset;
+mod revision;
+mod rollout;
+mod run;
+mod selection;
+mod service;
+mod status;
+mod template;
+mod usage;
+mod workload;
+
+use std::ops::ControlFlow;
+
+use serde_json::{Map, Value, json};
+use skep_proto::human;
+
+use crate::text;
+use super::state::State;
+
+pub(super) use container::reference as container_of;
+pub(super) use pod::named as pod_named;
+pub(super) use service::selects;
+pub(super) use workload::{Workload, is_paused, template_of};
+
+/// Annotation with the number of a Deployment's template.
+pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
+
+/// Kinds of which a part can be made without the others, and so lists in pages.
+pub(super) const PAGED: &[&str] = &["Pod", "Deployment", "StatefulSet", "DaemonSet", "CronJob"];
+
+/// Objects of a kind that are wanted.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wanted<'a> {
+    /// Namespace; empty: all.
+    pub space: &'a str,
+    /// Name; empty: any.
+    pub name: &'a str,
+    /// Namespace and name that come before those of all wanted objects; only for [`PAGED`] kinds.
+    pub after: (&'a str, &'a str),
+    pub detail: Detail,
+}
+
+impl Wanted<'_> {
+    fn includes(&self, space: &str, name: &str) -> bool {
+        (self.name.is_empty() || name == self.name) && (space, name) > self.after
+    }
+}
+
+/// How much of an object is needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    Whole,
+    /// Its metadata, and what the columns of a table show.
+    Row,
+}
+
+/// Returns all objects of a kind, as [`each`] passes them on.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(super) fn objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
+    let mut all = Vec::new();
+    let wanted = Wanted {
+        space,
+        name: "",
+        after: ("", ""),
+        detail: Detail::Whole,
+    };
+    each(kind, state, wanted, &mut |object| {
+        all.push(object);
+        ControlFlow::Continue(())
+    });
+    all
+}
+
+/// Returns the object of this name.
+pub(super) fn find(kind: &str, state: &State, space: &str, name: &str) -> Option<Value> {
+    let mut found = None;
+    let wanted = Wanted {
+        space,
+        name,
+        after: ("", ""),
+        detail: Detail::Whole,
+    };
+    each(kind, state, wanted, &mut |object| {
+        if text(&object, "/metadata/name") != name {
+            return ControlFlow::Continue(());
+        }
+        found = Some(object);
+        ControlFlow::Break(())
+    });
+    found
+}
+
+/// Passes the objects of a kind on, ordered by namespace and name, until `take` has enough. Of some kinds
+/// there may be thousands, so each of these is made when it is its turn.
+pub(super) fn each(
+    kind: &str,
+    state: &State,
+    wanted: Wanted<'_>,
+    take: &mut dyn FnMut(Value) -> ControlFlow<()>,
+) {
+    let space = wanted.space;
+    let workloads = || {
+        let all = state.services.iter().map(Workload::of);
+        all.filter(|workload| space.is_empty() || workload.space == space)
+    };
+    let mut objects: Vec<Value> = match kind {
+        "Pod" => {
+            let workloads: Vec<Workload<'_>> = workloads().collect();
+            return pod::each(&workloads, state, wanted, take);
+        }
+        "Deployment" | "StatefulSet" | "DaemonSet" | "CronJob" => {
+            let own = workloads().filter(|workload| workload.kind == kind);
+            let own = own.filter(|workload| wanted.includes(workload.space, workload.name));
+            let mut own: Vec<Workload<'_>> = own.collect();
+            own.sort_by_key(|workload| (workload.space, workload.name));
+            let _ = own
+                .iter()
+                .try_for_each(|workload| take(workload.object(state)));
+            return;
+        }
+        "Node" => state.nodes.values().map(node::object).collect(),
+        "Namespace" => kept::namespaces(state),
+        "PersistentVolumeClaim" => claim::objects(state, wanted),
+        "Service" => service::objects(state, space),
+        "EndpointSlice" => endpoint::slices(state, space),
+        "Endpoints" => endpoint::whole(state, space),
+        "NodeMetrics" => usage::nodes(state),
+        "PodMetrics" => {
+            let loads = usage::newest(&state.load.tasks);
+            let pods = workloads().flat_map(|w| usage::pods(&w, state, &loads));
+            pods.collect()
+        }
+        "Event" => workloads()
+            .flat_map(|w| event::objects(&w, state))
+            .collect(),
+        "ReplicaSet" => workloads()
+            .flat_map(|w| replicaset::objects(&w, state))
+            .collect(),
+        "ControllerRevision" => workloads()
+            .flat_map(|w| revision::objects(&w, state))
+            .collect(),
+        "Job" => {
+            let own = workloads().filter(|workload| workload.kind == kind);
+            let own = own.map(|workload| workload.object(state));
+            let runs = workloads().flat_map(|workload| run::objects(&workload, state));
+            own.chain(runs).collect()
+        }
+        kind => kept::objects(kind, state, space),
+    };
+    let key = |object: &Value, pointer: &str| text(object, pointer).to_owned();
+    objects.sort_by_cached_key(|object| {
+        (
+            key(object, "/metadata/namespace"),
+            key(object, "/metadata/name"),
+        )
+    });
+    let _ = objects.into_iter().try_for_each(take);
+}
+
+/// Sets fields of an object's metadata.
+fn identify(object: &mut Value, fields: &[(&str, Value)]) {
+    let metadata = object.as_object_mut();
+    let metadata = metadata.map(|o| o.entry("metadata").or_insert_with(|| json!({})));
+    if let Some(Value::Object(metadata)) = metadata {
+        for (name, value) in fields {
+            metadata.insert((*name).to_owned(), value.clone());
+        }
+    }
+}
+
+/// Formats a time in whole seconds, as Kubernetes does.
+fn time(ns: i64) -> Value {
+    json!(human::rfc3339(ns - ns.rem_euclid(1_000_000_000)))
+}
+
+/// Returns a condition of a status.
+fn condition(kind: &str, is_true: bool, reason: &str, message: &str, since_ns: i64) -> Value {
+    let since = time(since_ns);
+    json!({
+        "type": kind,
+        "status": if is_true { "True" } else { "False" },
+        "reason": reason,
+        "message": message,
+        "lastTransitionTime": since,
+        "lastUpdateTime": since,
+    })
+}
+
+/// Builds an object from some fields, without those that are null.
+fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
+    let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
+    let fields = fields.map(|(name, value)| (name.to_owned(), value));
+    Value::Object(fields.collect::<Map<_, _>>())
+}
+
+#[cfg(test)]
+mod tests;

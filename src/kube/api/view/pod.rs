@@ -1,0 +1,388 @@
+//! Pods: the tasks of a workload. A task that has ended is shown for jobs only; the task that
+//! replaced it counts as its restart.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Node, Task, TaskState};
+
+use super::super::names;
+use super::super::state::State;
+use super::workload::{JOB, Workload};
+use super::{Detail, Wanted, claim, condition, container, object, replicaset, run, template, time};
+
+/// Length of the part of a pod's name that identifies its task.
+const CODE_LEN: usize = 7;
+
+/// Passes the wanted pods of some workloads on, ordered by namespace and name, until `take` has enough.
+pub(super) fn each(
+    workloads: &[Workload<'_>],
+    state: &State,
+    wanted: Wanted<'_>,
+    take: &mut dyn FnMut(Value) -> ControlFlow<()>,
+) {
+    let mut pods: Vec<(usize, &str, String, &Task)> = Vec::new();
+    for (index, workload) in workloads.iter().enumerate() {
+        let own = tasks(workload, state).into_iter();
+        pods.extend(own.map(|task| (index, workload.space, name(workload, task), task)));
+    }
+    pods.retain(|(_, space, name, _)| wanted.includes(space, name));
+    // Stable, so that the newest task of a name stays before the others.
+    pods.sort_by(|a, b| (a.1, &a.2, a.0).cmp(&(b.1, &b.2, b.0)));
+    // A new task of a StatefulSet's slot has the name of the one that it replaces.
+    pods.dedup_by(|older, newest| (older.0, &older.2) == (newest.0, &newest.2));
+    let makers = workloads.iter().map(|workload| Maker {
+        workload,
+        state,
+        detail: wanted.detail,
+        templates: BTreeMap::new(),
+        failures: Failures::of(workload.tasks(state)),
+    });
+    let mut makers: Vec<Maker<'_>> = makers.collect();
+    for (index, _, name, task) in pods {
+        if let Some(maker) = makers.get_mut(index)
+            && take(maker.pod(task, name)).is_break()
+        {
+            return;
+        }
+    }
+}
+
+/// Returns the tasks that are shown, newest first.
+fn tasks<'s>(workload: &Workload<'_>, state: &'s State) -> Vec<&'s Task> {
+    let all = workload.tasks(state).iter();
+    let is_job = workload.service.is_job();
+    let mut tasks: Vec<&Task> = all
+        .filter(|task| !task.is_terminal() || (is_job && task.desired() != TaskState::Remove))
+        .collect();
+    tasks.sort_by_key(|task| std::cmp::Reverse((task.is_live(), task.meta().created_at_ns)));
+    tasks
+}
+
+/// Returns the task of the pod with this name.
+pub(in crate::api) fn named<'s>(
+    state: &'s State,
+    space: &str,
+    wanted: &str,
+) -> Option<(Workload<'s>, &'s Task)> {
+    let workloads = state.services.iter().map(Workload::of);
+    workloads
+        .filter(|workload| workload.space == space)
+        .find_map(|workload| {
+            let task = tasks(&workload, state)
+                .into_iter()
+                .find(|t| name(&workload, t) == wanted)?;
+            Some((workload, task))
+        })
+}
+
+/// Returns the name of a task's pod.
+pub(super) fn name(workload: &Workload<'_>, task: &Task) -> String {
+    let code = names::code(task.id(), CODE_LEN);
+    let owner = workload.name;
+    match workload.kind {
+        "Pod" => owner.to_owned(),
+        "StatefulSet" => format!("{owner}-{}", task.slot.saturating_sub(1)),
+        "Deployment" => {
+            let hash = replicaset::hash(workload.service, task.template_version);
+            format!("{owner}-{hash}-{code}")
+        }
+        "CronJob" => format!("{}-{code}", run::name(workload, task.job_iteration)),
+        _ => format!("{owner}-{code}"),
+    }
+}
+
+/// Makes the pods of a workload. They share their templates, which may be large.
+struct Maker<'a> {
+    workload: &'a Workload<'a>,
+    state: &'a State,
+    detail: Detail,
+    /// By the version that a task was created from.
+    templates: BTreeMap<u64, Value>,
+    failures: Failures<'a>,
+}
+
+impl Maker<'_> {
+    fn pod(&mut self, task: &Task, name: String) -> Value {
+        let (workload, detail) = (self.workload, self.detail);
+        let template = self.templates.entry(task.template_version);
+        let template = template.or_insert_with(|| {
+            let mut template = template_for(workload, task);
+            if detail == Detail::Row {
+                reduce(&mut template);
+            }
+            template
+        });
+        let template = template.clone();
+        self.one(task, name, template)
+    }
+
+    fn one(&self, task: &Task, name: String, mut template: Value) -> Value {
+        let workload = self.workload;
+        let service = workload.service;
+        let mut part = |pointer| template.pointer_mut(pointer).map(Value::take);
+        let mut labels = part("/metadata/labels").unwrap_or_default();
+        let notes = part("/metadata/annotations").unwrap_or_default();
+        let job = match workload.kind {
+            "Job" => Some(workload.name.to_owned()),
+            "CronJob" => Some(run::name(workload, task.job_iteration)),
+            _ => None,
+        };
+        if let Some(job) = &job {
+            crate::patch::merge(&mut labels, &json!({JOB: job, "job-name": job}));
+        }
+        let owner = match workload.kind {
+            "Pod" => None,
+            "Deployment" => {
+                let hash = replicaset::hash(service, task.template_version);
+                replicaset::label(&mut labels, &hash);
+                let name = format!("{}-{hash}", workload.name);
+                let id = format!("{}-{}", service.id(), task.template_version);
+                Some(("apps/v1", "ReplicaSet", name, id))
+            }
+            "CronJob" => {
+                let run = task.job_iteration;
+                let (name, uid) = (run::name(workload, run), run::uid(workload, run));
+                Some(("batch/v1", "Job", name, uid))
+            }
+            kind => {
+                let version = if service.is_job() {
+                    "batch/v1"
+                } else {
+                    "apps/v1"
+                };
+                Some((
+                    version,
+                    kind,
+                    workload.name.to_owned(),
+                    service.id().to_owned(),
+                ))
+            }
+        };
+        let owner = owner.map(|(version, kind, name, uid)| {
+            json!([{"apiVersion": version, "kind": kind, "name": name, "uid": uid, "controller": true}])
+        });
+        let node = self.state.nodes.get(&task.node_id);
+        let status = self.status(task, node, &template);
+        let mut spec = template
+            .get_mut("spec")
+            .map(Value::take)
+            .unwrap_or_default();
+        if let (Value::Object(spec), Some(node)) = (&mut spec, node) {
+            spec.insert("nodeName".to_owned(), json!(node.hostname()));
+        }
+        if self.detail == Detail::Whole {
+            claim::add_to_pod(&mut spec, workload, &name);
+        }
+        let going =
+            (!task.wants_to_run() && !task.is_terminal()).then(|| time(task.meta().updated_at_ns));
+        let metadata = object([
+            ("name", Value::String(name)),
+            ("namespace", json!(workload.space)),
+            ("uid", json!(task.id())),
+            (
+                "resourceVersion",
+                json!(task.meta().status_version.to_string()),
+            ),
+            ("creationTimestamp", time(task.meta().created_at_ns)),
+            ("deletionTimestamp", json!(going)),
+            ("labels", labels),
+            ("annotations", notes),
+            ("ownerReferences", owner.unwrap_or_default()),
+        ]);
+        // The macro would copy the parts, and there are thousands of pods.
+        object([
+            ("apiVersion", json!("v1")),
+            ("kind", json!("Pod")),
+            ("metadata", metadata),
+            ("spec", spec),
+            ("status", status),
+        ])
+    }
+
+    fn status(&self, task: &Task, node: Option<&Node>, template: &Value) -> Value {
+        let now = task.state();
+        let since = task
+            .status
+            .as_ref()
+            .map_or(task.meta().created_at_ns, |status| status.at_ns);
+        let main = self.running_state(task, since);
+        let all = container::statuses(task, template, main);
+        let phase = match now {
+            TaskState::Complete => "Succeeded",
+            TaskState::Shutdown => "Succeeded",
+            _ if task.is_terminal() => "Failed",
+            TaskState::Starting | TaskState::Running => "Running",
+            _ => "Pending",
+        };
+        let is_placed = !task.node_id.is_empty();
+        let waits = task
+            .verdict
+            .as_ref()
+            .map_or("", |verdict| verdict.summary.as_str());
+        let conditions = match self.detail {
+            Detail::Row => Value::Null,
+            Detail::Whole => json!([
+                condition(
+                    "PodScheduled",
+                    is_placed,
+                    if is_placed { "" } else { "Unschedulable" },
+                    waits,
+                    since
+                ),
+                condition(
+                    "Initialized",
+                    is_placed && all.is_initialized,
+                    "",
+                    "",
+                    since
+                ),
+                condition("ContainersReady", all.are_ready, "", "", since),
+                condition("Ready", all.are_ready, "", "", since),
+            ]),
+        };
+        let addr = task
+            .addresses
+            .iter()
+            .flat_map(|network| &network.addrs)
+            .next();
+        let host = node
+            .and_then(|node| node.status.as_ref())
+            .map(|status| status.addr.as_str());
+        object([
+            ("phase", json!(phase)),
+            ("conditions", conditions),
+            ("podIP", json!(addr)),
+            ("podIPs", json!(addr.map(|ip| json!([{ "ip": ip }])))),
+            ("hostIP", json!(host.map(without_port))),
+            (
+                "startTime",
+                if is_placed {
+                    time(task.meta().created_at_ns)
+                } else {
+                    Value::Null
+                },
+            ),
+            (
+                "containerStatuses",
+                match is_placed {
+                    true => Value::Array(all.containers),
+                    false => Value::Null,
+                },
+            ),
+            (
+                "initContainerStatuses",
+                json!(Some(all.init).filter(|init| is_placed && !init.is_empty())),
+            ),
+        ])
+    }
+
+    /// Returns the state of the task's main container, with the reason why it does not run.
+    fn running_state(&self, task: &Task, since: i64) -> Value {
+        if [TaskState::Starting, TaskState::Running].contains(&task.state()) {
+            return json!({"running": {"startedAt": time(since)}});
+        }
+        let status = task.status.clone().unwrap_or_default();
+        if task.is_terminal() {
+            let container = status.container.unwrap_or_default();
+            let is_fine = matches!(task.state(), TaskState::Complete | TaskState::Shutdown);
+            let reason = match (is_fine, container.oom_killed) {
+                (true, _) => "Completed",
+                (_, true) => "OOMKilled",
+                _ => "Error",
+            };
+            let code = container.exit_code.unwrap_or(i32::from(!is_fine));
+            return json!({"terminated": {
+                "exitCode": code,
+                "reason": reason,
+                "message": status.error,
+                "startedAt": time(task.meta().created_at_ns),
+                "finishedAt": time(since),
+            }});
+        }
+        // The task that this one replaces knows what went wrong.
+        let restarts = task.restarts.as_ref().filter(|r| r.in_a_row > 0);
+        let failed = restarts.and_then(|_| self.failures.before(task));
+        let (reason, message) = match failed {
+            Some(error) if error.to_lowercase().contains("image") => ("ImagePullBackOff", error),
+            Some(error) => ("CrashLoopBackOff", error),
+            None => ("ContainerCreating", status.message.as_str()),
+        };
+        json!({"waiting": {"reason": reason, "message": message}})
+    }
+}
+
+/// Returns the template that the task was created from.
+fn template_for(workload: &Workload<'_>, task: &Task) -> Value {
+    let mut template = workload.template().clone();
+    if task.template_version != workload.service.template_version {
+        let of_task = workload.service.template(task.template_version);
+        if let Some(spec) = of_task.and_then(|template| template.task.as_ref()) {
+            template::follow(&mut template, spec);
+        }
+    }
+    template
+}
+
+/// Removes from a template what no column shows.
+fn reduce(template: &mut Value) {
+    let Some(Value::Object(spec)) = template.get_mut("spec") else {
+        return;
+    };
+    spec.retain(|name, value| match (name.as_str(), value) {
+        ("containers" | "initContainers", Value::Array(containers)) => {
+            for container in containers {
+                if let Value::Object(fields) = container {
+                    fields.retain(|name, _| {
+                        ["name", "image", "restartPolicy"].contains(&name.as_str())
+                    });
+                }
+            }
+            true
+        }
+        _ => false,
+    });
+}
+
+/// Returns an address without its port, if it has one.
+pub(super) fn without_port(addr: &str) -> &str {
+    match addr.parse::<std::net::SocketAddr>() {
+        Ok(_) => addr
+            .rsplit_once(':')
+            .map_or(addr, |(ip, _)| ip.trim_matches(['[', ']'])),
+        Err(_) => addr,
+    }
+}
+
+/// Last failures of a workload's slots.
+pub(super) struct Failures<'a>(HashMap<(u64, &'a str), &'a Task>);
+
+impl<'a> Failures<'a> {
+    /// Finds them in one pass over the workload's tasks.
+    pub fn of(tasks: &'a [Task]) -> Self {
+        let mut last: HashMap<(u64, &str), &Task> = HashMap::new();
+        for task in tasks.iter().filter(|task| task.is_terminal()) {
+            let known = last.entry(slot(task)).or_insert(task);
+            if task.meta().created_at_ns >= known.meta().created_at_ns {
+                *known = task;
+            }
+        }
+        Self(last)
+    }
+
+    /// Returns the error of the last task in the slot of `task`.
+    pub fn before(&self, task: &Task) -> Option<&'a str> {
+        let error = &self.0.get(&slot(task))?.status.as_ref()?.error;
+        (!error.is_empty()).then_some(error)
+    }
+}
+
+/// Identifies a slot; a global service has one for each node.
+fn slot(task: &Task) -> (u64, &str) {
+    match task.slot {
+        0 => (0, &task.node_id),
+        slot => (slot, ""),
+    }
+}

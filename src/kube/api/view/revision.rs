@@ -1,0 +1,51 @@
+//! ControllerRevisions: the known revisions of StatefulSets and DaemonSets.
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+
+use crate::patch::merge;
+use super::super::history::{self, Revision};
+use super::super::state::State;
+use super::workload::Workload;
+use super::{replicaset, template, time};
+
+/// Returns the revisions of a workload; none for a kind that has ReplicaSets, or no revisions.
+pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+    if !["StatefulSet", "DaemonSet"].contains(&workload.kind) {
+        return Vec::new();
+    }
+    history::all(workload, template::follow)
+        .iter()
+        .map(|revision| one(workload, state, revision))
+        .collect()
+}
+
+fn one(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
+    let service = workload.service;
+    let hash = replicaset::hash(service, revision.version);
+    // The patch that restores it.
+    let mut template = revision.template().clone();
+    merge(&mut template, &json!({"$patch": "replace"}));
+    json!({
+        "apiVersion": "apps/v1",
+        "kind": "ControllerRevision",
+        "metadata": {
+            "name": format!("{}-{hash}", workload.name),
+            "namespace": workload.space,
+            "uid": format!("{}-{}", service.id(), revision.version),
+            "resourceVersion": workload.version(state).to_string(),
+            "creationTimestamp": time(service.meta().created_at_ns),
+            "labels": revision.template().pointer("/metadata/labels"),
+            "annotations": revision.annotations(),
+            "ownerReferences": [{
+                "apiVersion": "apps/v1",
+                "kind": workload.kind,
+                "name": workload.name,
+                "uid": service.id(),
+                "controller": true,
+            }],
+        },
+        "data": {"spec": {"template": template}},
+        "revision": revision.number,
+    })
+}

@@ -1,0 +1,66 @@
+//! Runs of a CronJob, each shown as a Job.
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::JobRun;
+
+use crate::patch::merge;
+use super::super::state::State;
+use super::workload::{JOB, Workload};
+use super::{status, time};
+
+/// Returns the name of a run's Job.
+pub(super) fn name(workload: &Workload<'_>, iteration: u64) -> String {
+    format!("{}-{iteration}", workload.name)
+}
+
+/// Returns the id of a run's Job.
+pub(super) fn uid(workload: &Workload<'_>, iteration: u64) -> String {
+    format!("{}-run-{iteration}", workload.service.id())
+}
+
+/// Returns the Jobs of a CronJob; none for another kind.
+pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
+    let status = workload.service.schedule_status.as_ref();
+    let runs = status.filter(|_| workload.kind == "CronJob");
+    let runs = runs.into_iter().flat_map(|status| &status.runs);
+    runs.map(|run| one(workload, state, run)).collect()
+}
+
+fn one(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
+    let name = name(workload, run.iteration);
+    let mut labels = workload.template().pointer("/metadata/labels").cloned();
+    let labels = labels.get_or_insert_default();
+    merge(labels, &json!({JOB: name, "job-name": name}));
+    let spec = workload.record.object.pointer("/spec/jobTemplate/spec");
+    let mut spec = spec.cloned().unwrap_or_default();
+    merge(
+        &mut spec,
+        &json!({
+            "selector": {"matchLabels": {JOB: name}},
+            "template": {"metadata": {"labels": labels}},
+        }),
+    );
+    json!({
+        "apiVersion": "batch/v1",
+        "kind": "Job",
+        "metadata": {
+            "name": name,
+            "namespace": workload.space,
+            "uid": uid(workload, run.iteration),
+            "resourceVersion": workload.version(state).to_string(),
+            "generation": 1,
+            "creationTimestamp": time(run.started_at_ns),
+            "labels": labels,
+            "ownerReferences": [{
+                "apiVersion": "batch/v1",
+                "kind": "CronJob",
+                "name": workload.name,
+                "uid": workload.service.id(),
+                "controller": true,
+            }],
+        },
+        "spec": spec,
+        "status": status::of_run(workload, workload.tasks(state), run),
+    })
+}

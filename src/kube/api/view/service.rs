@@ -1,0 +1,194 @@
+//! Kubernetes' Services. Those that were written are answered with the address and ports that the
+//! selected workload has; published ports of other services are shown as Services of their own.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{PortConfig, PortMode, PortProtocol};
+
+use crate::selector::Labels;
+use crate::text;
+use super::super::state::State;
+use super::kept::shown;
+use super::selection::Selection;
+use super::time;
+use super::workload::Workload;
+
+/// Returns the labels that a Service asks for.
+pub(super) fn selector(service: &Value) -> Labels {
+    Labels::of_service(service.pointer("/spec/selector"))
+}
+
+/// Whether a Service selects a workload's pods.
+pub(in crate::api) fn selects(service: &Value, template: &Value) -> bool {
+    let wanted = selector(service);
+    !wanted.is_empty() && wanted.fit(template.pointer("/metadata/labels"))
+}
+
+/// Returns the container's port that a Service's port leads to. It may be named in the template.
+pub(super) fn target(port: &Value, template: &Value) -> Option<u32> {
+    let wanted = port.get("targetPort").or(port.get("port"))?;
+    if let Some(number) = wanted.as_u64().filter(|number| *number > 0) {
+        return u32::try_from(number).ok();
+    }
+    let name = match wanted.as_str() {
+        None | Some("") => return u32::try_from(port.get("port")?.as_u64()?).ok(),
+        Some(name) => name,
+    };
+    let containers = template.pointer("/spec/containers")?.as_array()?;
+    let mut ports = containers
+        .iter()
+        .filter_map(|c| c.get("ports")?.as_array())
+        .flatten();
+    let found = ports.find(|port| text(port, "/name") == name);
+    match found {
+        Some(port) => u32::try_from(port.get("containerPort")?.as_u64()?).ok(),
+        None => name.parse().ok(),
+    }
+}
+
+fn protocol(port: &PortConfig) -> &'static str {
+    match port.protocol() {
+        PortProtocol::Tcp => "TCP",
+        PortProtocol::Udp => "UDP",
+        PortProtocol::Sctp => "SCTP",
+    }
+}
+
+/// Returns the workload's address on its networks.
+fn address(workload: &Workload<'_>, state: &State) -> String {
+    let all = workload.service.virtual_addresses.iter();
+    let mut own = all.filter(|addr| addr.network_id != state.ingress);
+    let addr = own.find_map(|network| network.addrs.first());
+    addr.cloned().unwrap_or_default()
+}
+
+/// Returns the Services of a namespace.
+pub(super) fn objects(state: &State, space: &str) -> Vec<Value> {
+    let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::of).collect();
+    let selection = Selection::of(&workloads);
+    let mut all = Vec::new();
+    // Namespaces and names of the workloads that a Service selects, or is named after.
+    let mut served = BTreeSet::new();
+    // Namespaces and selectors whose workloads are among them already.
+    let mut known = BTreeSet::new();
+    for kept in &state.kept {
+        let mut object = shown(kept);
+        let own = text(&object, "/metadata/namespace").to_owned();
+        if !space.is_empty() && own != space {
+            continue;
+        }
+        let selector = selector(&object);
+        let found = selection.selected(&own, &selector).next();
+        complete(&mut object, found, state);
+        served.insert((own.clone(), text(&object, "/metadata/name").to_owned()));
+        let place = (own, selector);
+        if !known.contains(&place) {
+            let selected = selection.selected(&place.0, &place.1);
+            served.extend(selected.map(|w| (w.space.to_owned(), w.name.to_owned())));
+            known.insert(place);
+        }
+        all.push(object);
+    }
+    let is_served = |workload: &Workload<'_>| {
+        served.contains(&(workload.space.to_owned(), workload.name.to_owned()))
+    };
+    let others = workloads
+        .iter()
+        .filter(|workload| (space.is_empty() || workload.space == space) && !is_served(workload));
+    let derived: Vec<Value> = others
+        .filter_map(|workload| derived(workload, state))
+        .collect();
+    all.extend(derived);
+    all
+}
+
+/// Sets the address, the ports that the swarm has assigned, and defaults.
+fn complete(object: &mut Value, workload: Option<&Workload<'_>>, state: &State) {
+    let Some(Value::Object(spec)) = object.get_mut("spec") else {
+        return;
+    };
+    spec.entry("type").or_insert_with(|| json!("ClusterIP"));
+    spec.entry("sessionAffinity")
+        .or_insert_with(|| json!("None"));
+    if let Some(workload) = workload
+        && spec.get("clusterIP") != Some(&json!("None"))
+    {
+        let address = address(workload, state);
+        if !address.is_empty() {
+            spec.insert("clusterIPs".to_owned(), json!([address]));
+            spec.insert("clusterIP".to_owned(), json!(address));
+        }
+    }
+    let is_published = matches!(
+        spec.get("type").and_then(Value::as_str),
+        Some("NodePort" | "LoadBalancer")
+    );
+    for port in spec
+        .get_mut("ports")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
+        let target = workload.and_then(|workload| target(port, workload.template()));
+        let Value::Object(port) = port else {
+            continue;
+        };
+        let number = port.get("port").cloned().unwrap_or_default();
+        port.entry("targetPort").or_insert(number);
+        let protocol_of = port
+            .entry("protocol")
+            .or_insert_with(|| json!("TCP"))
+            .clone();
+        let published = workload.into_iter().flat_map(|w| w.service.published());
+        let mut published = published.filter(|p| {
+            Some(p.target_port) == target && protocol_of == protocol(p) && p.published_port > 0
+        });
+        if is_published && let Some(found) = published.next() {
+            port.insert("nodePort".to_owned(), json!(found.published_port));
+        }
+    }
+}
+
+/// Returns the Service for a workload's published ports; `None` if it has none.
+fn derived(workload: &Workload<'_>, state: &State) -> Option<Value> {
+    let published = workload.service.published().iter();
+    let published = published.filter(|port| port.mode() == PortMode::Ingress);
+    let ports: Vec<Value> = published
+        .map(|port| {
+            let protocol = protocol(port);
+            json!({
+                "name": format!("{}-{}", port.target_port, protocol.to_lowercase()),
+                "protocol": protocol,
+                "port": port.target_port,
+                "targetPort": port.target_port,
+                "nodePort": port.published_port,
+            })
+        })
+        .collect();
+    if ports.is_empty() {
+        return None;
+    }
+    let meta = workload.service.meta();
+    let address = address(workload, state);
+    Some(json!({
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": {
+            "name": workload.name,
+            "namespace": workload.space,
+            "uid": format!("{}-ports", meta.id),
+            "resourceVersion": meta.version.to_string(),
+            "creationTimestamp": time(meta.created_at_ns),
+        },
+        "spec": {
+            "type": "NodePort",
+            "clusterIP": address,
+            "selector": workload.template().pointer("/metadata/labels"),
+            "ports": ports,
+            "sessionAffinity": "None",
+        },
+        "status": {"loadBalancer": {}},
+    }))
+}

@@ -1,0 +1,282 @@
+//! Watches: after a change in the swarm, the list is read again and compared with what the client
+//! knows. A client that continues a list or an ended watch names its version, by which `list` finds
+//! what it knows.
+//!
+//! There is no queue: the list is read again when the client has taken the last events. `connection`
+//! ends the watch of a client that takes nothing. `room` limits what all watches together remember and read.
+
+mod last;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{FutureExt, stream};
+use hyper::body::Bytes;
+use serde_json::{Value, json};
+use skep_proto::v1::{Event, Kind, WatchRequest};
+use skep_proto::{Code, Error, Result};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tonic::Streaming;
+
+use crate::failure::Failure;
+use crate::text;
+use super::answer::{self, Outcome, general};
+use super::list::{Known, Seen, Selected, key, known, known_bytes, tabled};
+use super::path::ResourcePath;
+use super::request::Call;
+use super::room::{Share, busy};
+use super::router::Router;
+use super::state::sources;
+use super::view::Workload;
+use last::LastStates;
+
+/// Default and maximum duration of a watch; clients then start the next one.
+const DURATION_MAX: Duration = Duration::from_hours(1);
+/// Minimum time between two reads, and its ratio to the duration of a read, so that a large swarm is
+/// not read constantly.
+const READ_PAUSE: Duration = Duration::from_millis(100);
+const READ_PAUSES: u32 = 4;
+/// Time between two looks at the version of the World, for volumes, which have no events.
+const POLL: Duration = Duration::from_secs(2);
+
+/// Pointer to an object's unique id.
+const UID: &str = "/metadata/uid";
+
+/// A running watch.
+struct Watch {
+    router: Arc<Router>,
+    call: Call,
+    selected: Selected,
+    /// Kinds of the swarm's objects that the list is made of.
+    sources: Vec<Kind>,
+    events: Streaming<Event>,
+    known: Arc<Known>,
+    /// Memory for what is known.
+    room: Share,
+    last: LastStates,
+    /// Whether the client wants to be told when the present objects are complete.
+    is_initial: bool,
+    /// Whether a table's columns have been sent.
+    has_columns: bool,
+    is_first: bool,
+    /// World version of the last read.
+    version: Option<u64>,
+    next_read: Instant,
+    /// When the list changes without an event.
+    next_change: Option<Instant>,
+    end: Instant,
+    /// Its part of the watches that there may be.
+    _own: Share,
+}
+
+/// Answers a watch.
+pub(super) async fn start(router: &Arc<Router>, call: &Call, place: &ResourcePath) -> Outcome {
+    let limits = router.limits();
+    let mut own = router.share(&limits.watches);
+    if !own.resize(1) {
+        let why = "as many watches are open as this host serves, or as one client may have";
+        return Err(busy(why));
+    }
+    let selected = Selected::of(call, place)?;
+    let is_initial = call.flag("sendInitialEvents");
+    let known = match (is_initial, call.get("resourceVersion")) {
+        (true, _) | (_, "" | "0") => Arc::default(),
+        (_, text) => {
+            let version = text.parse().map_err(|_| {
+                let why = format!("Invalid value: {text:?}");
+                Failure::invalid(place.kind, "", "resourceVersion", &why)
+            })?;
+            match router.recent().get(&selected.key, version) {
+                Some(known) => known,
+                // As an event, after which clients list again.
+                None => {
+                    let expired = Failure::expired(version).status();
+                    let lines = stream::iter([line("ERROR", &expired)]);
+                    return Ok(answer::stream("application/json", lines));
+                }
+            }
+        }
+    };
+    let seconds = call
+        .number("timeoutSeconds")?
+        .filter(|seconds| *seconds > 0);
+    let duration = seconds.map_or(DURATION_MAX, Duration::from_secs);
+    let sources = sources(selected.kind.kind);
+    let request = WatchRequest {
+        tasks: sources.contains(&Kind::Task),
+        ..WatchRequest::default()
+    };
+    // Subscribes before the first read, so that no change is missed.
+    let events = router
+        .client()
+        .watch(request)
+        .await
+        .map_err(|e| general(&e))?;
+    let watch = Watch {
+        router: router.clone(),
+        call: call.clone(),
+        sources,
+        selected,
+        events,
+        known,
+        room: router.share(&limits.known),
+        last: LastStates::within(router.share(&limits.last)),
+        is_initial,
+        has_columns: false,
+        is_first: true,
+        version: None,
+        next_read: Instant::now(),
+        next_change: None,
+        end: Instant::now() + duration.min(DURATION_MAX),
+        _own: own,
+    };
+    let lines = stream::unfold(Some(watch), |watch| async move {
+        let mut watch = watch?;
+        match watch.next().await {
+            Ok(Some(lines)) => Some((lines, Some(watch))),
+            Ok(None) => None,
+            Err(error) => {
+                let status = general(&error).status();
+                Some((line("ERROR", &status), None))
+            }
+        }
+    });
+    Ok(answer::stream("application/json", lines))
+}
+
+fn line(kind: &str, object: &Value) -> Bytes {
+    format!("{}\n", json!({"type": kind, "object": object})).into()
+}
+
+impl Watch {
+    /// Returns the next events; `None` at the end.
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            if !self.is_first {
+                let until = self.next_change.map_or(self.end, |at| at.min(self.end));
+                match timeout_at(until, self.events.message()).await {
+                    Ok(Ok(Some(event))) if self.concerns(&event) => {}
+                    Ok(Ok(Some(_))) => continue,
+                    Err(_) if until < self.end => {}
+                    // At the timeout, or without the manager; the client starts the next watch.
+                    Err(_) | Ok(Ok(None) | Err(_)) => return Ok(None),
+                }
+                sleep_until(self.next_read).await;
+                // The read covers the events that have arrived meanwhile.
+                while let Some(Ok(Some(_))) = self.events.message().now_or_never() {}
+            }
+            // Before the turn, because it fails without a quorum.
+            let version = self.router.client().mark().await?.version;
+            let is_polled = self.sources.contains(&Kind::Volume);
+            if is_polled && self.version.replace(version) == Some(version) {
+                self.next_change = Some(Instant::now() + POLL);
+                continue;
+            }
+            let limits = self.router.limits().clone();
+            let Ok(turn) = timeout_at(self.end, limits.turn()).await else {
+                return Ok(None);
+            };
+            let lines = self.read(version).await?;
+            turn.end();
+            if is_polled {
+                self.next_change = Some(Instant::now() + POLL);
+            }
+            if !lines.is_empty() {
+                return Ok(Some(lines));
+            }
+        }
+    }
+
+    /// Whether the list may differ after an event.
+    fn concerns(&self, event: &Event) -> bool {
+        event.missed > 0 || self.sources.contains(&event.kind())
+    }
+
+    /// Reads the list of a World that had this version at least, and returns what has changed.
+    async fn read(&mut self, version: u64) -> Result<Bytes> {
+        let began = Instant::now();
+        let state = self.selected.state(version, self.router.client()).await?;
+        self.next_change = Workload::next_change(self.selected.kind.kind, &state).map(|at_ns| {
+            let left = u64::try_from(at_ns.saturating_sub(state.read_at_ns));
+            Instant::now() + Duration::from_nanos(left.unwrap_or_default()).min(DURATION_MAX)
+        });
+        let items = self.selected.objects(&state);
+        let now = known(&items);
+        if !self.room.resize(known_bytes(&now)) {
+            let why = "the watches of this host know as many objects as it can remember";
+            return Err(Error::new(Code::Exhausted, why).hint(
+                "watch fewer objects, by a selector or a namespace, or ask another manager",
+            ));
+        }
+        let mut out = Vec::new();
+        for item in &items {
+            let key = key(item);
+            let digest = now.get(&key).map(|seen| seen.digest);
+            let kind = match self.known.get(&key) {
+                Some(old) if Some(old.digest) == digest => continue,
+                // Another object of the same name: the old one is gone.
+                Some(old) if text(&old.identity(), UID) != text(item, UID) => {
+                    let old = self.last_state(&key, old);
+                    self.tell("DELETED", &old, &mut out);
+                    "ADDED"
+                }
+                Some(_) => "MODIFIED",
+                None => "ADDED",
+            };
+            self.tell(kind, item, &mut out);
+        }
+        let gone = self.known.iter().filter(|(key, _)| !now.contains_key(key));
+        let gone: Vec<Value> = gone.map(|(key, old)| self.last_state(key, old)).collect();
+        self.last.follow(&items, &now);
+        drop(items);
+        for mut object in gone {
+            if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
+                metadata.insert(
+                    "resourceVersion".to_owned(),
+                    json!(state.version.to_string()),
+                );
+            }
+            self.tell("DELETED", &object, &mut out);
+        }
+        let has_changes = !out.is_empty();
+        self.known = now.into();
+        let is_end = std::mem::take(&mut self.is_first) && self.is_initial;
+        if is_end || (has_changes && self.call.flag("allowWatchBookmarks")) {
+            let mut metadata = json!({"resourceVersion": state.version.to_string()});
+            if let (Value::Object(fields), true) = (&mut metadata, is_end) {
+                let notes = json!({"k8s.io/initial-events-end": "true"});
+                fields.insert("annotations".to_owned(), notes);
+            }
+            let kind = self.selected.kind;
+            let api = kind.api_version();
+            let mark = json!({"kind": kind.kind, "apiVersion": api, "metadata": metadata});
+            out.extend_from_slice(&line("BOOKMARK", &mark));
+            let known = self.known.clone();
+            let recent = self.router.recent();
+            recent.remember_known(&self.selected.key, state.version, known);
+        }
+        self.next_read = Instant::now() + READ_PAUSE.max(began.elapsed() * READ_PAUSES);
+        Ok(out.into())
+    }
+
+    /// Returns an object as the client is told of its removal.
+    fn last_state(&self, key: &(String, String), old: &Seen) -> Value {
+        let last = self.last.get(key);
+        last.unwrap_or_else(|| old.identity())
+    }
+
+    fn tell(&mut self, kind: &str, object: &Value, out: &mut Vec<u8>) {
+        let event = match self.call.wants_table() {
+            true => {
+                let is_first = !std::mem::replace(&mut self.has_columns, true);
+                let items = std::slice::from_ref(object);
+                line(
+                    kind,
+                    &tabled(&self.call, self.selected.kind.kind, items, is_first),
+                )
+            }
+            false => line(kind, object),
+        };
+        out.extend_from_slice(&event);
+    }
+}

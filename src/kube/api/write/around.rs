@@ -1,0 +1,307 @@
+//! Writes objects around workloads, such as Services and ConfigMaps. First the services that they
+//! concern are changed, then the object is stored. If that is interrupted, writing it again completes
+//! it.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Meta, Service};
+use skep_proto::{Error, Result};
+use skep_client::Client;
+
+use crate::failure::Failure;
+use crate::text;
+use super::super::answer::failure;
+use super::super::claims::{CLAIM, mounts};
+use super::super::convert::{ConvertedWorkload, Surrounded, convert, written};
+use super::super::kept::{self, EFFECTIVE, Kept};
+use super::super::merge::merged;
+use super::super::router::Router;
+use super::super::view::Workload;
+use super::super::{quota, state};
+use super::{Changed, Draft, claim, workload};
+
+/// Returns what an object does not do, although it does in Kubernetes. What concerns workloads is
+/// found when these are converted.
+fn without_effect(object: &Value) -> Option<&'static str> {
+    let is_empty = |pointer| match object.pointer(pointer) {
+        Some(Value::Object(fields)) => fields.is_empty(),
+        Some(Value::Array(items)) => items.is_empty(),
+        _ => true,
+    };
+    Some(match text(object, "/kind") {
+        "Ingress" => {
+            "nothing serves it: let a proxy such as Traefik or Caddy run as a service and publish \
+             its port, or make the Service a NodePort"
+        }
+        "NetworkPolicy" => {
+            "it restricts nothing: services reach each other on the networks that they share, \
+             which is their namespace"
+        }
+        "RoleBinding" | "ClusterRoleBinding" => {
+            "it gives no rights: containers have no access to this API, and people have the roles \
+             of their contexts"
+        }
+        "Service" if text(object, "/spec/type") == "ExternalName" => {
+            "its name leads nowhere: call the externalName itself"
+        }
+        "Service" if is_empty("/spec/selector") => {
+            "without a selector it leads nowhere: call its addresses themselves"
+        }
+        "ServiceAccount" if !is_empty("/imagePullSecrets") => {
+            "its imagePullSecrets are not used: skep service update --with-registry-auth gives the \
+             nodes a login"
+        }
+        "PersistentVolumeClaim" => {
+            "its size, class and access modes have no effect: it is a volume on the node of its \
+             first pod"
+        }
+        _ => return None,
+    })
+}
+
+/// Returns the remarks on a workload and on the objects around it that are about how it runs.
+pub(super) fn remarks(made: &ConvertedWorkload, workload: &Value, around: &[Value]) -> Vec<String> {
+    let is_file = |object: &&Value| ["ConfigMap", "Secret"].contains(&text(object, "/kind"));
+    let around = around.iter().filter(|object| !is_file(object));
+    let own = Surrounded::new(workload);
+    let around = around.filter(|object| own.is_concerned_by(object));
+    let all = std::iter::once(workload).chain(around);
+    all.flat_map(|object| made.remarks_on(object)).collect()
+}
+
+/// Stores an object over the present one `now`.
+pub(super) async fn store(
+    router: &Router,
+    draft: &Draft,
+    now: Option<&Kept>,
+    warnings: &mut Vec<String>,
+) -> Result<Changed, Failure> {
+    let fail = |error: Error| failure(error, &draft.about);
+    let client = router.client();
+    let mut record = draft.record.clone();
+    complete(draft, &mut record.object)?;
+    if let Some(now) = now {
+        check_immutable(draft, &now.record.object, &record.object)?;
+    }
+    let identity = match now {
+        Some(now) => now.record.object.pointer("/metadata/uid").cloned(),
+        None => None,
+    };
+    let created = now.and_then(|now| now.record.object.pointer("/metadata/creationTimestamp"));
+    let created = created.cloned().unwrap_or_else(|| {
+        let now = jiff::Timestamp::now().as_second();
+        json!(
+            jiff::Timestamp::from_second(now)
+                .unwrap_or_default()
+                .to_string()
+        )
+    });
+    let uid = identity.unwrap_or_else(|| json!(uuid(rand::random())));
+    crate::patch::merge(
+        &mut record.object,
+        &json!({"metadata": {"uid": uid, "creationTimestamp": created}}),
+    );
+    let old = now.map(|now| &now.record.object);
+    let known = old.and_then(without_effect);
+    if let Some(text) = without_effect(&record.object).filter(|text| known != Some(*text)) {
+        let kind = draft.about.kind.kind;
+        warnings.push(format!("{kind} {} is kept, but {text}", draft.about.name));
+    }
+    follow(
+        client,
+        &draft.about.space,
+        old,
+        Some(&record.object),
+        draft.is_dry,
+        warnings,
+    )
+    .await
+    .map_err(fail)?;
+    let is_new_claim = draft.about.kind.kind == CLAIM && now.is_none();
+    if is_new_claim {
+        let created = claim::create(client, draft, &mut record, warnings).await;
+        created.map_err(fail)?;
+    } else if let Some(now) = now {
+        record.volumes.clone_from(&now.record.volumes);
+    }
+    if draft.is_dry {
+        let meta = now.map_or_else(Meta::default, |now| now.meta.clone());
+        return Ok(Changed::Kept(Kept { meta, record }.into()));
+    }
+    if !is_new_claim {
+        kept::save(client, &record, now).await.map_err(fail)?;
+    }
+    Ok(Changed::Written)
+}
+
+/// Formats a random number as a UUID of version 4.
+fn uuid(random: u128) -> String {
+    let random = random & !(0xf << 76) & !(0x3 << 62) | 0x4 << 76 | 0x2 << 62;
+    let hex = format!("{random:032x}");
+    let part = |from: usize, to: usize| hex.get(from..to).unwrap_or_default();
+    [
+        part(0, 8),
+        part(8, 12),
+        part(12, 16),
+        part(16, 20),
+        part(20, 32),
+    ]
+    .join("-")
+}
+
+/// Checks an object, and brings it into its stored form.
+fn complete(draft: &Draft, object: &mut Value) -> Result<(), Failure> {
+    let kind = draft.about.kind.kind;
+    let Value::Object(fields) = object else {
+        return Ok(());
+    };
+    if kind == "Secret" {
+        if let Some(Value::Object(texts)) = fields.remove("stringData") {
+            let data = fields.entry("data").or_insert_with(|| json!({}));
+            if let Value::Object(data) = data {
+                let texts = texts.into_iter().map(|(key, value)| {
+                    let value = value.as_str().unwrap_or_default();
+                    (key, json!(BASE64_STANDARD.encode(value)))
+                });
+                data.extend(texts);
+            }
+        }
+        fields.entry("type").or_insert_with(|| json!("Opaque"));
+        for (key, value) in fields
+            .get("data")
+            .and_then(Value::as_object)
+            .into_iter()
+            .flatten()
+        {
+            if BASE64_STANDARD
+                .decode(value.as_str().unwrap_or_default())
+                .is_err()
+            {
+                return Err(draft.invalid(&format!("data[{key}]"), "is not base64"));
+            }
+        }
+    }
+    if kind == "Service" {
+        let spec = fields.get("spec").cloned().unwrap_or_default();
+        let ports = spec
+            .get("ports")
+            .and_then(Value::as_array)
+            .map_or(0, Vec::len);
+        let is_bare = text(&spec, "/type") == "ExternalName" || text(&spec, "/clusterIP") == "None";
+        if ports == 0 && !is_bare {
+            return Err(draft.invalid("spec.ports", "Required value"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to change a ConfigMap or Secret whose author has ruled it out.
+fn check_immutable(draft: &Draft, old: &Value, new: &Value) -> Result<(), Failure> {
+    let is_fixed = old.get("immutable") == Some(&json!(true));
+    let mut fields = ["immutable", "data", "binaryData"].into_iter();
+    match fields.find(|field| is_fixed && old.get(field) != new.get(field)) {
+        None => Ok(()),
+        Some(field) => {
+            let why = "Forbidden: field is immutable when `immutable` is set";
+            Err(draft.invalid(field, why))
+        }
+    }
+}
+
+/// Changes the services that an object concerns when it goes from `old` to `new`; `None`: it does
+/// not exist.
+pub(super) async fn follow(
+    client: &Arc<Client>,
+    space: &str,
+    old: Option<&Value>,
+    new: Option<&Value>,
+    is_dry: bool,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    let kind = old.or(new).map_or("", |object| text(object, "/kind"));
+    if kind == quota::KIND {
+        warnings.extend(Box::pin(quota::follow(client, space, old, new, is_dry)).await?);
+    }
+    if !EFFECTIVE.contains(&kind) {
+        return Ok(());
+    }
+    // In a large namespace, the conversions are what takes time.
+    let services = state::services(client, space).await?.into_iter();
+    let services = services.filter_map(|service| {
+        let own = written(&Workload::of(&service));
+        let mut versions = old.into_iter().chain(new);
+        let is_concerned = {
+            let own = Surrounded::new(&own);
+            versions.any(|object| own.is_concerned_by(object))
+        };
+        is_concerned.then_some((service, own))
+    });
+    let services: Vec<(Service, Value)> = services.collect();
+    if services.is_empty() {
+        return Ok(());
+    }
+    let name = old
+        .or(new)
+        .map_or("", |object| text(object, "/metadata/name"));
+    let workloads: Vec<&Value> = services.iter().map(|(_, own)| own).collect();
+    let mut others = kept::around(client, space, &workloads).await?;
+    others.retain(|object| (text(object, "/kind"), text(object, "/metadata/name")) != (kind, name));
+    let with = |one: Option<&Value>| -> Vec<Value> { others.iter().chain(one).cloned().collect() };
+    let (before, after) = (with(old), with(new));
+    for (service, own) in services {
+        // What cannot be converted was not made through this API, and is not changed by it.
+        let (Ok(before), Ok(after)) = (convert(space, &own, &before), convert(space, &own, &after))
+        else {
+            continue;
+        };
+        if let Some(new) = new.filter(|_| !["ConfigMap", "Secret"].contains(&kind)) {
+            let known = old.map(|old| before.remarks_on(old)).unwrap_or_default();
+            for remark in after.remarks_on(new) {
+                if !known.contains(&remark) && !warnings.contains(&remark) {
+                    warnings.push(remark);
+                }
+            }
+        }
+        let has_same_files = before.files.len() == after.files.len()
+            && before
+                .files
+                .iter()
+                .zip(&after.files)
+                .all(|(a, b)| a.spec == b.spec);
+        if before.spec == after.spec && has_same_files {
+            continue;
+        }
+        let mut service = service;
+        let mut present = service.spec.clone().unwrap_or_default();
+        if !is_dry && workload::prepare(client, &before, &after, &mut present).await? {
+            // It follows its files, and so has a new version.
+            service = client.service(service.id()).await?;
+        }
+        let now = service.spec.clone().unwrap_or_default();
+        let mut spec = merged(&now, &before.spec, &after.spec)?;
+        if !is_dry {
+            workload::rename_files(&mut spec, &after.spec);
+        }
+        mounts::keep(&mut spec, &own, &service);
+        workload::keep_count(&mut spec, &after, &service);
+        if spec != now {
+            workload::apply(client, spec, Some(&service), is_dry, warnings).await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_uid_is_a_uuid() {
+        assert_eq!(uuid(0), "00000000-0000-4000-8000-000000000000");
+        assert_eq!(uuid(u128::MAX), "ffffffff-ffff-4fff-bfff-ffffffffffff");
+    }
+}

@@ -1,0 +1,310 @@
+//! Binds claims to volumes, and deletes them with their data.
+//!
+//! A binding is stored before the service that needs it is written or removed. Data is discarded before
+//! its claim is removed: after an interruption the claim is still there, and can be deleted again.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::Value;
+use skep_proto::v1::change_volume::Action;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{ChangeVolume, DiscardVolume, Service, ServiceSpec};
+use skep_proto::{Code, Error, Result};
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::timeout;
+use skep_client::Client;
+
+use crate::text;
+use super::super::claims::{self, CLAIM, Claims, mounts};
+use super::super::kept::{self, Record};
+use super::super::state::State;
+use super::super::view::Workload;
+use super::Draft;
+use crate::import::claim::Owner;
+
+/// Field of a StatefulSet that says when its claims are deleted.
+const RETENTION: &str = "/spec/persistentVolumeClaimRetentionPolicy";
+/// Maximum wait for other requests that bind claims.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Waits until no other request of this host chooses volumes: helm writes objects side by side, and two
+/// of them must not take the same name.
+async fn turn() -> Result<MutexGuard<'static, ()>> {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let turn = timeout(TURN_TIMEOUT, TURN.lock()).await;
+    turn.map_err(|_| Error::new(Code::Exhausted, "other claims are being bound").hint("try again"))
+}
+
+/// Reads what [`Claims`] needs. Of the claims themselves, only `name` is read whole.
+async fn read(client: &Client, space: &str, name: &str) -> Result<State> {
+    State::read(client, CLAIM, space, name).await
+}
+
+fn owners(workload: &Value) -> BTreeSet<Owner> {
+    let wanted = mounts::wanted(workload).into_values();
+    wanted.map(|wanted| wanted.owner).collect()
+}
+
+/// Stores a new claim with its volume.
+pub(super) async fn create(
+    client: &Client,
+    draft: &Draft,
+    record: &mut Record,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    let (space, name) = (&draft.about.space, &draft.about.name);
+    let _turn = turn().await?;
+    let state = read(client, space, name).await?;
+    let mut claims = Claims::of(&state, space);
+    let owner = Owner::Claim(name.clone());
+    let chosen = claims.bindings.choose(&owner, |_| true);
+    chosen.ok_or_else(|| Error::internal(format!("claim {name} has no volume")))?;
+    record.volumes = claims.bindings.own(&owner);
+    let mut volumes = claims.volumes_of(name).into_iter();
+    if volumes.any(|volume| state.volumes.is_removing(&volume)) {
+        warnings.push(format!(
+            "claim {name} is pending until the pods that use the deleted claim of this name have \
+             ended: what they have written is deleted then"
+        ));
+    }
+    if !draft.is_dry {
+        kept::save(client, record, None).await?;
+    }
+    Ok(())
+}
+
+/// Gives the mounts of claims in the spec of the workload `object` their volumes. Those that the service
+/// `now` has stay.
+pub(super) async fn mount(
+    client: &Client,
+    draft: &Draft,
+    object: &Value,
+    spec: &mut ServiceSpec,
+    now: Option<&Service>,
+) -> Result<Vec<String>> {
+    let old = now.map(|now| Workload::of(now).record.object);
+    let all: BTreeSet<Owner> = old.iter().chain([object]).flat_map(owners).collect();
+    if all.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (space, name) = (&draft.about.space, &draft.about.name);
+    let _turn = turn().await?;
+    let state = read(client, space, name).await?;
+    let mut claims = Claims::of(&state, space);
+    let mut warnings = Vec::from_iter(claims.mount(spec, object, now)?);
+    let shrinks = |object: &Value| text(object, &format!("{RETENTION}/whenScaled")) == "Delete";
+    if shrinks(object) && !old.as_ref().is_some_and(shrinks) {
+        warnings.push(format!(
+            "StatefulSet {name}: persistentVolumeClaimRetentionPolicy.whenScaled has no effect: the \
+             claims of removed pods stay until kubectl delete pvc"
+        ));
+    }
+    if !draft.is_dry {
+        for owner in &all {
+            store(
+                client,
+                &claims,
+                owner,
+                claims::template(space, object, owner),
+            )
+            .await?;
+        }
+    }
+    Ok(warnings)
+}
+
+/// Stores the volumes of a claim or template, so that they are known without its workloads. `template`
+/// replaces the present one.
+async fn store(
+    client: &Client,
+    claims: &Claims<'_>,
+    owner: &Owner,
+    template: Option<Value>,
+) -> Result<()> {
+    let mut volumes = claims.bindings.own(owner);
+    let stored = claims.kept.get(owner).copied();
+    let Owner::Claim(name) = owner else {
+        let present = || Some(claims.templates.get(owner)?.object.clone());
+        let Some(object) = template.or_else(present).filter(|_| !volumes.is_empty()) else {
+            return Ok(());
+        };
+        let record = Record {
+            object,
+            volumes,
+            ..Record::default()
+        };
+        if stored.is_none_or(|stored| stored.record != record) {
+            kept::save(client, &record, stored).await?;
+        }
+        return Ok(());
+    };
+    let Some(stored) = stored.map(|stored| &stored.record.volumes) else {
+        return Ok(());
+    };
+    // A claim of an earlier version is recognised by having no whole volume stored.
+    volumes.retain(|folder, _| !folder.is_empty() || stored.contains_key(""));
+    if volumes == *stored {
+        return Ok(());
+    }
+    let Some(whole) = kept::one(client, CLAIM, claims.space, name).await? else {
+        return Ok(());
+    };
+    let record = Record {
+        volumes,
+        ..whole.record.clone()
+    };
+    match kept::save(client, &record, Some(&whole)).await {
+        // A deployer may mount a claim that it cannot change.
+        Err(error) if error.code() == Code::Permission => Ok(()),
+        done => done.map(drop),
+    }
+}
+
+/// Removes a workload by `remove`. Its claims stay, unless it is a StatefulSet whose policy says otherwise.
+pub(super) async fn release(
+    client: &Client,
+    workload: &Workload<'_>,
+    remove: impl Future<Output = Result<()>>,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    let object = &workload.record.object;
+    let all = owners(object);
+    if all.is_empty() {
+        return remove.await;
+    }
+    let state = read(client, workload.space, workload.name).await?;
+    let claims = Claims::of(&state, workload.space);
+    for owner in &all {
+        store(client, &claims, owner, None).await?;
+    }
+    remove.await?;
+    if text(object, &format!("{RETENTION}/whenDeleted")) != "Delete" {
+        return Ok(());
+    }
+    for owner in all.iter().filter(|own| claims.templates.contains_key(own)) {
+        for source in claims.bindings.own(owner).values() {
+            for name in state.volumes.matching(source) {
+                discard_unshared(client, &claims, owner, name, warnings).await?;
+            }
+        }
+        forget(client, workload.space, owner).await?;
+    }
+    Ok(())
+}
+
+/// Deletes a claim with its data.
+pub(super) async fn delete(
+    client: &Client,
+    space: &str,
+    name: &str,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    let state = read(client, space, name).await?;
+    let claims = Claims::of(&state, space);
+    let owner = Owner::Claim(name.to_owned());
+    for volume in claims.volumes_of(name) {
+        discard_unshared(client, &claims, &owner, &volume, warnings).await?;
+    }
+    if let Some(stored) = claims.kept.get(&owner) {
+        kept::remove(client, stored).await?;
+    }
+    warnings.extend(claims.user(name).map(|workload| {
+        format!(
+            "{workload} still mounts the claim {name}: its data is deleted when the present pods \
+             have ended, and later ones start empty"
+        )
+    }));
+    match claims.bindings.template_of(name) {
+        Some((template, _)) => forget(client, space, template).await,
+        None => Ok(()),
+    }
+}
+
+/// Removes the workloads of a namespace by `remove`, and deletes the data of all its claims.
+pub(super) async fn delete_all(
+    client: &Client,
+    space: &str,
+    remove: impl Future<Output = Result<()>>,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    let state = read(client, space, space).await?;
+    let claims = Claims::of(&state, space);
+    for (owner, _) in claims.bindings.all() {
+        store(client, &claims, owner, None).await?;
+    }
+    remove.await?;
+    let sources = claims.bindings.all().flat_map(|(_, own)| own.values());
+    let names: BTreeSet<&str> = sources.flat_map(|s| state.volumes.matching(s)).collect();
+    for name in names {
+        discard(client, &claims, name, warnings).await?;
+    }
+    Ok(())
+}
+
+/// Removes a stored template that has neither a StatefulSet nor claims any more.
+async fn forget(client: &Client, space: &str, template: &Owner) -> Result<()> {
+    let state = read(client, space, &template.name()).await?;
+    let claims = Claims::of(&state, space);
+    let found = claims.templates.get(template);
+    let is_used =
+        found.is_some_and(|own| own.replicas.is_some()) || !claims.ordinals(template).is_empty();
+    match claims.kept.get(template) {
+        Some(stored) if !is_used => match kept::remove(client, stored).await {
+            // Its last claims were deleted side by side.
+            Err(error) if error.code() == Code::NotFound => Ok(()),
+            done => done,
+        },
+        _ => Ok(()),
+    }
+}
+
+/// Discards a volume unless an earlier version gave it to another claim as well.
+async fn discard_unshared(
+    client: &Client,
+    claims: &Claims<'_>,
+    owner: &Owner,
+    name: &str,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    let Some(other) = claims.bindings.rival(owner, name) else {
+        return discard(client, claims, name, warnings).await;
+    };
+    if claims.volumes.is_kept(name) {
+        let other = other.name();
+        warnings.push(format!(
+            "volume {name} is not deleted, because an earlier version gave it to the claim {other} too"
+        ));
+    }
+    Ok(())
+}
+
+/// Has the managers delete a volume once its tasks have ended.
+async fn discard(
+    client: &Client,
+    claims: &Claims<'_>,
+    name: &str,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    if !claims.volumes.is_known(name) {
+        return Ok(());
+    }
+    if !claims.volumes.belongs_to(name, claims.space) {
+        warnings.push(format!(
+            "volume {name} is not deleted, because it belongs to another stack"
+        ));
+        return Ok(());
+    }
+    let discard = DiscardVolume {
+        when_unused: true,
+        ..DiscardVolume::default()
+    };
+    let verb = ChangeVolume {
+        name: name.to_owned(),
+        action: Some(Action::Discard(discard)),
+    };
+    match client.write(Verb::ChangeVolume(verb)).await {
+        Err(error) if error.code() == Code::NotFound => Ok(()),
+        done => done.map(drop),
+    }
+}

@@ -1,0 +1,312 @@
+//! Checks a client's object, and reduces it to what its author wrote.
+
+use serde_json::{Value, json};
+
+use crate::failure::Failure;
+use crate::{selector, strict, text};
+use super::super::names;
+use super::super::request::{Call, Target};
+use super::super::{kept::Record, view};
+use super::Current;
+
+/// Metadata that the server sets.
+const SET_BY_SERVER: &[&str] = &[
+    "uid",
+    "resourceVersion",
+    "generation",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "managedFields",
+    "selfLink",
+    "generateName",
+];
+/// Maximum length of a name, as in Kubernetes.
+const NAME_LEN_MAX: usize = 253;
+
+/// A checked object that is about to be stored.
+#[derive(Debug, Clone)]
+pub(super) struct Draft {
+    pub about: Target,
+    pub record: Record,
+    pub is_dry: bool,
+}
+
+/// Returns the name of a new object; generates one if only its beginning is given.
+pub(super) fn name(object: &Value) -> String {
+    match (
+        text(object, "/metadata/name"),
+        text(object, "/metadata/generateName"),
+    ) {
+        ("", "") => String::new(),
+        ("", start) => {
+            let seed = rand::random::<u128>().to_string();
+            format!("{start}{}", names::code(&seed, 5))
+        }
+        (name, _) => name.to_owned(),
+    }
+}
+
+/// Returns what an apply wants, without what only identifies the object.
+pub(super) fn intent(object: &Value) -> Value {
+    let mut object = object.clone();
+    if let Value::Object(fields) = &mut object {
+        fields.retain(|name, _| !["apiVersion", "kind", "status"].contains(&name.as_str()));
+        if let Some(Value::Object(metadata)) = fields.get_mut("metadata") {
+            metadata.retain(|name, _| ["labels", "annotations"].contains(&name.as_str()));
+        }
+    }
+    object
+}
+
+impl Draft {
+    /// Checks `object`, which replaces the present one `now`.
+    pub fn new(
+        call: &Call,
+        about: &Target,
+        mut object: Value,
+        now: Option<&Current>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, Failure> {
+        let kind = about.kind;
+        without_nulls(&mut object);
+        let Value::Object(fields) = &mut object else {
+            return Err(Failure::bad(format!("the body is not a {}", kind.kind)));
+        };
+        for (name, wanted) in [
+            ("kind", kind.kind.to_owned()),
+            ("apiVersion", kind.api_version()),
+        ] {
+            let given = fields.entry(name).or_insert_with(|| json!(wanted));
+            if *given != wanted {
+                let message =
+                    format!("{name} of the object is {given}, and {wanted:?} is expected");
+                return Err(Failure::bad(message));
+            }
+        }
+        // The status is counted, whatever a client sends.
+        fields.remove("status");
+        let unfit = |why: &str| {
+            let (kind, version) = (kind.kind, kind.version);
+            Failure::bad(format!(
+                "{kind} in version {version:?} cannot be handled as a {kind}: {why}"
+            ))
+        };
+        let unknown = strict::check(kind.kind, &object).map_err(|why| unfit(&why))?;
+        let unknown: Vec<String> = unknown
+            .iter()
+            .map(|path| format!("unknown field \"{path}\""))
+            .collect();
+        match call.get("fieldValidation") {
+            "Ignore" => {}
+            "Strict" if !unknown.is_empty() => {
+                let why = format!("strict decoding error: {}", unknown.join(", "));
+                return Err(unfit(&why));
+            }
+            _ => warnings.extend(unknown),
+        }
+        strict::prune(kind.kind, &mut object);
+        check_identity(about, &object)?;
+        if let Some(now) = now {
+            check_version(about, &object, now)?;
+            without_shown(&mut object, &now.shown, &now.record.object);
+        }
+        check_selector(about, &object, now)?;
+        let metadata = json!({"name": about.name, "namespace": about.space});
+        crate::patch::merge(&mut object, &json!({ "metadata": metadata }));
+        if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
+            metadata.retain(|name, _| !SET_BY_SERVER.contains(&name.as_str()));
+            if about.space.is_empty() {
+                metadata.remove("namespace");
+            }
+            if let Some(Value::Object(notes)) = metadata.get_mut("annotations") {
+                notes.remove(view::REVISION);
+            }
+        }
+        let applied = now
+            .map(|now| now.record.applied.clone())
+            .unwrap_or_default();
+        Ok(Self {
+            about: about.clone(),
+            record: Record {
+                object,
+                applied,
+                ..Record::default()
+            },
+            is_dry: call.is_dry(),
+        })
+    }
+
+    /// Returns the error about a field.
+    pub fn invalid(&self, field: &str, why: &str) -> Failure {
+        Failure::invalid(self.about.kind, &self.about.name, field, why)
+    }
+}
+
+fn check_identity(about: &Target, object: &Value) -> Result<(), Failure> {
+    let (name, space) = (
+        text(object, "/metadata/name"),
+        text(object, "/metadata/namespace"),
+    );
+    if !space.is_empty() && !about.space.is_empty() && space != about.space {
+        return Err(Failure::bad(format!(
+            "the namespace of the provided object does not match the namespace sent on the \
+             request: {space:?} and {:?}",
+            about.space
+        )));
+    }
+    let invalid = |why: &str| {
+        Err(Failure::invalid(
+            about.kind,
+            &about.name,
+            "metadata.name",
+            why,
+        ))
+    };
+    if about.name.is_empty() {
+        return invalid("Required value: name or generateName is required");
+    }
+    if !name.is_empty() && name != about.name {
+        return invalid("does not match the name on the URL");
+    }
+    let is_sound = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let ends = [about.name.chars().next(), about.name.chars().next_back()];
+    let is_end = |c: &Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    if about.name.len() > NAME_LEN_MAX
+        || !about.name.chars().all(is_sound)
+        || !ends.iter().all(is_end)
+    {
+        return invalid("a name has letters, digits and, in between, - and .");
+    }
+    Ok(())
+}
+
+/// Refuses a selector that is too large. One that is stored may stay, so that its object can be changed.
+fn check_selector(about: &Target, object: &Value, now: Option<&Current>) -> Result<(), Failure> {
+    const FIELD: &str = "/spec/selector";
+    let before = now.and_then(|now| now.record.object.pointer(FIELD));
+    let given = object.pointer(FIELD).filter(|given| before != Some(*given));
+    let checked = given.map_or(Ok(()), selector::check_size);
+    checked.map_err(|why| Failure::invalid(about.kind, &about.name, "spec.selector", &why))
+}
+
+/// Refuses an object that is based on an older version or that replaced another one.
+fn check_version(about: &Target, object: &Value, now: &Current) -> Result<(), Failure> {
+    let uid = text(object, "/metadata/uid");
+    if !uid.is_empty() && uid != text(&now.shown, "/metadata/uid") {
+        return Err(Failure::conflict(about.kind, &about.name));
+    }
+    let version = text(object, "/metadata/resourceVersion");
+    // A derived object has version 0: nobody's change can be lost.
+    match is_outdated(about, version, now.version)? {
+        false => Ok(()),
+        true => Err(Failure::conflict(about.kind, &about.name)),
+    }
+}
+
+/// Whether an object, last changed at the version `newest`, was changed after the one that a client has.
+/// An empty version stands for any. The status of a workload's tasks does not count as a change of the
+/// workload.
+pub(super) fn is_outdated(about: &Target, version: &str, newest: u64) -> Result<bool, Failure> {
+    if version.is_empty() {
+        return Ok(false);
+    }
+    let version: u64 = version.parse().map_err(|_| {
+        let why = format!("Invalid value: {version:?}");
+        Failure::invalid(about.kind, &about.name, "metadata.resourceVersion", &why)
+    })?;
+    Ok(version < newest)
+}
+
+fn without_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(without_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(without_nulls),
+        _ => {}
+    }
+}
+
+/// Removes fields that the client only sends back: they are as shown, and nobody wrote them.
+fn without_shown(object: &mut Value, shown: &Value, written: &Value) {
+    match (object, shown, written) {
+        (Value::Object(fields), Value::Object(shown), Value::Object(written)) => {
+            fields
+                .retain(|name, value| written.contains_key(name) || shown.get(name) != Some(value));
+            for (name, value) in fields {
+                if let (Some(shown), Some(written)) = (shown.get(name), written.get(name)) {
+                    without_shown(value, shown, written);
+                }
+            }
+        }
+        (Value::Array(items), Value::Array(shown), Value::Array(written))
+            if items.len() == shown.len() && items.len() == written.len() =>
+        {
+            for ((item, shown), written) in items.iter_mut().zip(shown).zip(written) {
+                without_shown(item, shown, written);
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_server_filled_in_is_not_stored() {
+        let written = json!({"spec": {"ports": [{"port": 80}], "type": "NodePort"}});
+        let shown = json!({"spec": {"clusterIP": "10.0.0.1", "type": "NodePort",
+            "ports": [{"port": 80, "nodePort": 30001}]}, "metadata": {"uid": "1"}});
+        let mut sent = shown.clone();
+        sent["spec"]["selector"] = json!({"app": "web"});
+        without_shown(&mut sent, &shown, &written);
+        let wanted = json!({"spec": {"ports": [{"port": 80}], "type": "NodePort",
+            "selector": {"app": "web"}}});
+        assert_eq!(sent, wanted);
+    }
+
+    #[test]
+    fn a_selector_has_a_maximum_size_unless_it_is_stored() {
+        let about = Target {
+            kind: crate::kinds::named("Service").unwrap(),
+            space: "default".to_owned(),
+            name: "web".to_owned(),
+        };
+        let service = |labels: usize| {
+            let labels = (0..labels).map(|number| (format!("l{number}"), json!("a")));
+            json!({"spec": {"selector": Value::Object(labels.collect())}})
+        };
+        let call = Call::creating(b"");
+        let draft = |object: Value, now: Option<&Current>| {
+            Draft::new(&call, &about, object, now, &mut Vec::new())
+        };
+        assert!(draft(service(1_000), None).is_ok());
+        assert!(draft(service(1_001), None).is_err());
+        let stored = draft(service(1_000), None).unwrap().record;
+        let mut now = Current {
+            shown: stored.object.clone(),
+            record: stored,
+            version: 1,
+            source: super::super::Source::Derived,
+        };
+        now.record.object["spec"] = service(1_001)["spec"].clone();
+        let mut other = service(1_001);
+        other["metadata"] = json!({"labels": {"tier": "front"}});
+        assert!(draft(other, Some(&now)).is_ok());
+        assert!(draft(service(1_002), Some(&now)).is_err());
+    }
+
+    #[test]
+    fn generated_names_begin_as_asked_for() {
+        assert_eq!(
+            name(&json!({"metadata": {"name": "a", "generateName": "b-"}})),
+            "a"
+        );
+        let made = name(&json!({"metadata": {"generateName": "b-"}}));
+        assert!(made.starts_with("b-") && made.len() == 7, "{made}");
+        assert_eq!(name(&json!({})), "");
+    }
+}

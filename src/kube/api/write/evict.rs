@@ -1,0 +1,103 @@
+//! Evictions, which `kubectl drain` asks for after it has cordoned a node: the node is drained, and
+//! the managers move its tasks within their disruption budgets.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::volume_move::Stage;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{Availability, Kind, Task, UpdateNode, object};
+use skep_proto::{Code, Error, Result};
+use skep_client::Client;
+
+use crate::failure::Failure;
+use crate::strict;
+use super::super::answer::{Outcome, failure, json as answered};
+use super::super::request::{Call, Target};
+use super::super::router::Router;
+use super::super::state::State;
+use super::super::view;
+use super::ATTEMPTS_MAX;
+
+/// Answers `POST pods/NAME/eviction`.
+pub(super) async fn evict(router: &Router, call: &Call, about: &Target) -> Outcome {
+    let client = router.client();
+    let eviction = call.object()?;
+    if !eviction.is_null() {
+        strict::check("Eviction", &eviction)
+            .map_err(|why| Failure::bad(format!("the body is no Eviction: {why}")))?;
+    }
+    let options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
+    let is_dry = call.is_dry_by(options)?;
+    let mut attempt = 1;
+    loop {
+        match drain(client, about, is_dry).await {
+            // `kubectl drain` evicts all pods at the same time, and the first one changes their node.
+            Err(error) if error.reason == "Conflict" && attempt < ATTEMPTS_MAX => attempt += 1,
+            done => break done?,
+        }
+    }
+    let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"});
+    Ok(answered(201, &status))
+}
+
+/// Drains the cordoned node of a pod.
+async fn drain(client: &Arc<Client>, about: &Target, is_dry: bool) -> Result<(), Failure> {
+    let state = State::read(client, "Pod", &about.space, &about.name).await;
+    let state = state.map_err(|e| failure(e, about))?;
+    let found = view::pod_named(&state, &about.space, &about.name);
+    let (_, task) = found.ok_or_else(|| Failure::not_found(about.kind, &about.name))?;
+    if let Some(node) = state.nodes.get(&task.node_id) {
+        match node.availability() {
+            // With a dry run, the node has not been cordoned before.
+            _ if is_dry => {}
+            Availability::Drain => {}
+            Availability::Active => {
+                let why = "only tasks of a cordoned node can be evicted: kubectl drain cordons it";
+                return Err(Failure::invalid(about.kind, &about.name, "", why));
+            }
+            Availability::Pause => {
+                let mut spec = node.spec.clone().unwrap_or_default();
+                spec.set_availability(Availability::Drain);
+                let verb = UpdateNode {
+                    node: node.id().to_owned(),
+                    version: node.meta().version,
+                    spec: Some(spec),
+                };
+                let done = client.write(Verb::UpdateNode(verb)).await;
+                done.map_err(|e| failure(e, about))?;
+            }
+        }
+    }
+    match is_dry {
+        true => Ok(()),
+        false => check_volumes(client, task)
+            .await
+            .map_err(|e| failure(e, about)),
+    }
+}
+
+/// Fails if a task keeps running on its drained node because a volume cannot follow it: the client would
+/// wait for its end without knowing why.
+async fn check_volumes(client: &Client, task: &Task) -> Result<()> {
+    for name in &task.volumes {
+        let volume = match client.get(Kind::Volume, name).await {
+            Err(error) if error.code() == Code::NotFound => continue,
+            found => found?.object,
+        };
+        if let Some(object::Object::Volume(volume)) = volume
+            && let Some(stuck) = volume.r#move
+            && stuck.automatic
+            && stuck.from_node_id == task.node_id
+            && matches!(stuck.stage(), Stage::Blocked | Stage::Failed)
+        {
+            let why = format!(
+                "it keeps running until volume {name} can move: {}",
+                stuck.error
+            );
+            return Err(Error::new(Code::Precondition, why).hint(stuck.hint));
+        }
+    }
+    Ok(())
+}

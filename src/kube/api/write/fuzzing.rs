@@ -1,0 +1,214 @@
+//! Creates, patches and selects any object of a client in an imaginary swarm, and asserts what holds
+//! for each.
+
+use serde_json::{Value, json};
+use skep_proto::v1::{Meta, Service};
+
+use crate::selector::{Fields, Labels, PARTS_MAX};
+use crate::table::{self, Include};
+use crate::{kinds, patch, strict, text};
+use super::super::convert::convert;
+use super::super::kept::{Kept, OBJECT};
+use super::super::names::DEFAULT;
+use super::super::path::Page;
+use super::super::request::{Call, Target};
+use super::super::state::State;
+use super::super::view;
+use super::{Current, Draft, Source, patch_draft, workload};
+
+/// Kinds that are shown of a swarm with one workload.
+const DERIVED: &[&str] = &["Pod", "ReplicaSet", "Event", "Service", "Namespace"];
+
+/// Media types of the four kinds of patches.
+const PATCHES: &[&str] = &[
+    "application/merge-patch+json",
+    "application/json-patch+json",
+    "application/strategic-merge-patch+json",
+    "application/apply-patch+yaml",
+];
+
+/// Creates the object of a request's body. Asserts that nothing changes when a client writes back
+/// what it reads.
+pub fn body(data: &[u8]) {
+    let call = Call::creating(data);
+    let Some((about, draft)) = created(&call) else {
+        return;
+    };
+    let Some(state) = stored(&draft) else {
+        return;
+    };
+    for kind in DERIVED.iter().chain([&about.kind.kind]) {
+        let objects = view::objects(kind, &state, "");
+        table::table(kind, &objects, Include::Object, 0, true);
+    }
+    let Some(now) = present(&draft, &state) else {
+        return;
+    };
+    let again = Draft::new(
+        &call,
+        &about,
+        now.shown.clone(),
+        Some(&now),
+        &mut Vec::new(),
+    );
+    let again = again.map(|draft| draft.record.object);
+    assert!(
+        again
+            .as_ref()
+            .is_ok_and(|again| *again == now.record.object),
+        "{again:?}\nis written for {}",
+        now.record.object
+    );
+}
+
+/// Applies a patch of each kind to an object; the two are separated by a line `---`. Asserts that the
+/// object keeps its identity, that there is a way back, and that a repeated apply changes nothing.
+pub fn patched(data: &[u8]) {
+    let text = std::str::from_utf8(data).unwrap_or_default();
+    let (object, change) = text.split_once("\n---\n").unwrap_or_default();
+    let change = Call::creating(change.as_bytes()).object();
+    let call = Call::creating(object.as_bytes());
+    let (Ok(change), Some((about, draft))) = (change, created(&call)) else {
+        return;
+    };
+    let now = stored(&draft).and_then(|state| present(&draft, &state));
+    let Some(now) = now else {
+        return;
+    };
+    let before = &now.record.object;
+    for media in PATCHES {
+        let call = Call::patching(media);
+        let apply = |now: &Current| patch_draft(&call, &about, &change, Some(now), &mut Vec::new());
+        let Ok(draft) = apply(&now) else {
+            continue;
+        };
+        let after = &draft.record.object;
+        assert_eq!(text_of(after), text_of(before));
+        let mut back = after.clone();
+        let way = patch::diff(after, before);
+        assert_eq!(patch::json_patch(&mut back, &way), Ok(()), "{way}");
+        assert_eq!(&back, before, "{way}");
+        // A directive says what to do, and not what is wanted.
+        if media.contains("apply") && !change.to_string().contains("\"$") {
+            let now = stored(&draft).and_then(|state| present(&draft, &state));
+            let again = now.map(|now| apply(&now).map(|draft| draft.record.object));
+            if let Some(again) = again {
+                assert_eq!(again.as_ref().ok(), Some(after), "{again:?}");
+            }
+        }
+    }
+}
+
+/// Returns what identifies an object.
+fn text_of(object: &Value) -> [&str; 3] {
+    ["/kind", "/metadata/name", "/metadata/namespace"].map(|pointer| text(object, pointer))
+}
+
+/// Selects objects as a list does: by a path, a label selector and a field selector, each on a line.
+/// Asserts that selectors that are joined select what fits both.
+pub fn selected(data: &[u8]) {
+    let text = std::str::from_utf8(data).unwrap_or_default();
+    let mut lines = text.split('\n');
+    let mut line = || lines.next().unwrap_or_default().trim();
+    if let Some(Page::Object(place)) = Page::of(line()) {
+        assert!(place.kind.is_namespaced || place.space.is_empty());
+    }
+    let pod = json!({"metadata": {"name": "web", "labels": {"app": "web", "tier": ""}}});
+    let joined = |one: &str, other: &str| match one.trim_end_matches(',') {
+        "" => other.to_owned(),
+        one => format!("{one},{other}"),
+    };
+    let labels = |selector: &str| {
+        let parsed = Labels::parse(selector).ok()?;
+        Some(parsed.fit(pod.pointer("/metadata/labels")))
+    };
+    let fields = |selector: &str| Some(Fields::parse(selector).ok()?.fit(&pod));
+    let (of_labels, of_fields) = (line(), line());
+    // What is joined below has up to two parts more than these.
+    let parts = [of_labels, of_fields].map(|selector| selector.split(',').count());
+    if parts.iter().any(|parts| parts + 2 > PARTS_MAX) {
+        return;
+    }
+    if let Some(fits) = labels(of_labels) {
+        for (other, fits_other) in [("app in (web, db)", true), ("!tier", false)] {
+            let both = joined(of_labels, other);
+            assert_eq!(labels(&both), Some(fits && fits_other), "{both}");
+        }
+    }
+    if let Some(fits) = fields(of_fields) {
+        for (other, fits_other) in [("metadata.name=web", true), ("metadata.name!=web", false)] {
+            let both = joined(of_fields, other);
+            assert_eq!(fields(&both), Some(fits && fits_other), "{both}");
+        }
+    }
+}
+
+/// Checks the object of a request that creates one; `None` if it is refused.
+fn created(call: &Call) -> Option<(Target, Draft)> {
+    let object = call.object().ok()?;
+    if call.is_protobuf() {
+        let unknown = strict::check(text(&object, "/kind"), &object);
+        assert_eq!(unknown, Ok(Vec::new()), "{object} has other fields");
+    }
+    let kind = kinds::named(text(&object, "/kind"))?;
+    let about = Target {
+        kind,
+        space: if kind.is_namespaced { DEFAULT } else { "" }.to_owned(),
+        name: text(&object, "/metadata/name").to_owned(),
+    };
+    let draft = Draft::new(call, &about, object, None, &mut Vec::new()).ok()?;
+    Some((about, draft))
+}
+
+/// Returns the object as clients see it in a swarm that has only this one.
+fn present(draft: &Draft, state: &State) -> Option<Current> {
+    let about = &draft.about;
+    let shown = view::find(about.kind.kind, state, &about.space, &about.name)?;
+    let record = state
+        .services
+        .first()
+        .map(|service| view::Workload::of(service).record);
+    Some(Current {
+        shown,
+        record: record.unwrap_or_else(|| draft.record.clone()),
+        version: 0,
+        source: Source::Derived,
+    })
+}
+
+/// Returns a swarm with only this object; `None` if it is refused.
+fn stored(draft: &Draft) -> Option<State> {
+    let mut state = State::default();
+    let meta = Meta {
+        id: "a".to_owned(),
+        version: 1,
+        ..Meta::default()
+    };
+    let kind = draft.about.kind.kind;
+    if ![
+        "Deployment",
+        "StatefulSet",
+        "DaemonSet",
+        "Job",
+        "CronJob",
+        "Pod",
+    ]
+    .contains(&kind)
+    {
+        state.kept.push(Kept {
+            meta,
+            record: draft.record.clone(),
+        });
+        return Some(state);
+    }
+    workload::check(draft).ok()?;
+    let made = convert(DEFAULT, &draft.record.object, &[]).ok()?;
+    let mut spec = made.spec;
+    spec.labels.insert(OBJECT.to_owned(), draft.record.print());
+    state.services.push(Service {
+        meta: Some(meta),
+        spec: Some(spec),
+        ..Service::default()
+    });
+    Some(state)
+}

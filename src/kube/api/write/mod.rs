@@ -1,0 +1,374 @@
+//! Writes: create, update, patch and delete, the same for all kinds. Each ends in ordinary writes to
+//! the managers, which validate them.
+
+mod around;
+mod claim;
+mod delete;
+mod draft;
+mod evict;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+mod node;
+mod pause;
+mod pull;
+mod scale;
+mod workload;
+
+use hyper::Method;
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Node, Service};
+
+use crate::failure::Failure;
+use crate::{kinds, patch, text};
+use super::answer::{self, Outcome, failure, json as answered};
+use super::kept::{self, Kept, Record};
+use super::path::ResourcePath;
+use super::request::{Call, Target};
+use super::router::Router;
+use super::state::State;
+use super::{names, ports, view};
+use draft::Draft;
+
+/// Maximum attempts of a patch whose object is changed by others at the same time.
+const ATTEMPTS_MAX: usize = 5;
+
+/// Maximum managers of fields whose last apply is kept with an object.
+const MANAGERS_MAX: usize = 8;
+
+/// Part of the swarm that holds an object.
+#[derive(Debug, Clone)]
+enum Source {
+    Service(Box<Service>),
+    Kept(Box<Kept>),
+    Node(Box<Node>),
+    /// Made up from other objects.
+    Derived,
+}
+
+/// An object that exists.
+#[derive(Debug, Clone)]
+struct Current {
+    /// The object as clients see it.
+    shown: Value,
+    record: Record,
+    /// World version at which its spec last changed.
+    version: u64,
+    source: Source,
+}
+
+/// Result of a write, for objects that are answered without having been written (dry run).
+enum Changed {
+    Service(Box<Service>),
+    Kept(Box<Kept>),
+    Written,
+}
+
+/// Answers a request that changes something.
+pub(super) async fn change(router: &Router, call: &Call, place: ResourcePath) -> Outcome {
+    let mut about = Target {
+        kind: place.kind,
+        space: place.space,
+        name: place.name,
+    };
+    match (&call.method, place.part.as_str()) {
+        (_, "scale") => return Box::pin(scale::change(router, call, &about)).await,
+        (&Method::POST, "eviction") => return Box::pin(evict::evict(router, call, &about)).await,
+        _ => {}
+    }
+    let verb = match (&call.method, about.name.is_empty()) {
+        (&Method::POST, true) => "create",
+        (&Method::PUT, false) => "update",
+        (&Method::PATCH, false) => "patch",
+        (&Method::DELETE, false) => "delete",
+        _ => "",
+    };
+    if !place.part.is_empty() || !about.kind.verbs.contains(&verb) {
+        let message = format!("{} {} is not supported by Skep", call.method, call.path);
+        return Err(Failure::no_method(&message));
+    }
+    let mut warnings = Vec::new();
+    let answer = match verb {
+        "create" => {
+            let object = call.object()?;
+            about.name = draft::name(&object);
+            let draft = Draft::new(call, &about, object, None, &mut warnings)?;
+            if find(router, &about).await?.is_some() {
+                return Err(Failure::exists(about.kind, &about.name));
+            }
+            check_space(router, &about).await?;
+            let changed = store(router, &draft, None, &mut warnings).await?;
+            answered(201, &shown(router, call, &about, changed).await?)
+        }
+        "update" => {
+            let now = find(router, &about).await?;
+            let now = now.ok_or_else(|| Failure::not_found(about.kind, &about.name))?;
+            let draft = Draft::new(call, &about, call.object()?, Some(&now), &mut warnings)?;
+            let changed = store(router, &draft, Some(&now), &mut warnings).await?;
+            answered(200, &shown(router, call, &about, changed).await?)
+        }
+        "patch" => patched(router, call, &about, &mut warnings).await?,
+        _ => Box::pin(delete::delete(router, call, &about, &mut warnings)).await?,
+    };
+    Ok(answer::warn(answer, &warnings))
+}
+
+/// Refuses a new object in a namespace that does not exist.
+async fn check_space(router: &Router, about: &Target) -> Result<(), Failure> {
+    if ["", names::DEFAULT].contains(&about.space.as_str()) {
+        return Ok(());
+    }
+    let fail = |e| failure(e, about);
+    let kept = kept::one(router.client(), "Namespace", "", &about.space).await;
+    if kept.map_err(fail)?.is_some() {
+        return Ok(());
+    }
+    let state = State::read(router.client(), "Namespace", "", &about.space).await;
+    let state = state.map_err(fail)?;
+    let exists = view::find("Namespace", &state, "", &about.space).is_some();
+    match (exists, kinds::named("Namespace")) {
+        (false, Some(kind)) => Err(Failure::not_found(kind, &about.space)),
+        _ => Ok(()),
+    }
+}
+
+/// Reads an object with its source.
+async fn find(router: &Router, about: &Target) -> Result<Option<Current>, Failure> {
+    let Target { kind, space, name } = about;
+    let state = State::read(router.client(), kind.kind, space, name).await;
+    let state = state.map_err(|e| failure(e, about))?;
+    let Some(object) = view::find(kind.kind, &state, space, name) else {
+        return Ok(None);
+    };
+    let source = match kind.kind {
+        "Node" => {
+            let mut nodes = state.nodes.into_values();
+            let node = nodes.find(|node| node.hostname() == name);
+            node.map(|node| {
+                (
+                    node.meta().version,
+                    node::record(&node),
+                    Source::Node(node.into()),
+                )
+            })
+        }
+        "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" => {
+            let workloads = state.services.iter().map(view::Workload::of);
+            let mut own = workloads.filter(|w| (w.kind, w.space) == (kind.kind, space.as_str()));
+            own.find(|workload| workload.name == name).map(|workload| {
+                let service = workload.service.clone();
+                let record = Record {
+                    object: workload.record.wanted(),
+                    ..workload.record
+                };
+                (
+                    service.meta().version,
+                    record,
+                    Source::Service(service.into()),
+                )
+            })
+        }
+        _ => {
+            let mut kept = state.kept.into_iter();
+            let kept = kept.find(|kept| {
+                let own = &kept.record.object;
+                text(own, "/metadata/name") == name && text(own, "/metadata/namespace") == space
+            });
+            kept.map(|kept| {
+                (
+                    kept.meta.version,
+                    kept.record.clone(),
+                    Source::Kept(kept.into()),
+                )
+            })
+        }
+    };
+    let (version, record, source) = source.unwrap_or_else(|| {
+        let record = Record {
+            object: object.clone(),
+            ..Record::default()
+        };
+        (0, record, Source::Derived)
+    });
+    Ok(Some(Current {
+        shown: object,
+        record,
+        version,
+        source,
+    }))
+}
+
+/// Writes a draft over the present object. The futures are boxed because an unoptimised build copies them
+/// into the frames of all callers, which overflows the stack.
+async fn store(
+    router: &Router,
+    draft: &Draft,
+    now: Option<&Current>,
+    warnings: &mut Vec<String>,
+) -> Result<Changed, Failure> {
+    match (draft.about.kind.kind, now.map(|now| &now.source)) {
+        ("Node", Some(Source::Node(node))) => {
+            Box::pin(node::store(router, draft, node, warnings)).await
+        }
+        ("Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod", source) => {
+            let service = match source {
+                None => None,
+                Some(Source::Service(service)) => Some(service.as_ref()),
+                Some(_) => return Err(is_derived(&draft.about)),
+            };
+            Box::pin(workload::store(router, draft, service, warnings)).await
+        }
+        (_, source) => {
+            let kept = match source {
+                Some(Source::Kept(kept)) => Some(kept.as_ref()),
+                _ => None,
+            };
+            Box::pin(around::store(router, draft, kept, warnings)).await
+        }
+    }
+}
+
+fn is_derived(about: &Target) -> Failure {
+    let why = "it belongs to a workload: change that one";
+    Failure::invalid(about.kind, &about.name, "", why)
+}
+
+/// Returns the object as it is after a write, or as it would be after a dry run.
+async fn shown(
+    router: &Router,
+    call: &Call,
+    about: &Target,
+    changed: Changed,
+) -> Result<Value, Failure> {
+    let Target { kind, space, name } = about;
+    let state = State::read(router.client(), kind.kind, space, name).await;
+    let mut state = state.map_err(|e| failure(e, about))?;
+    match changed {
+        Changed::Written => {}
+        Changed::Service(service) => {
+            state
+                .services
+                .retain(|other| other.name() != service.name());
+            state.services.push(*service);
+        }
+        Changed::Kept(kept) => {
+            let id = |kept: &Kept| {
+                let own = &kept.record.object;
+                (
+                    text(own, "/metadata/namespace").to_owned(),
+                    text(own, "/metadata/name").to_owned(),
+                )
+            };
+            state.kept.retain(|other| id(other) != id(&kept));
+            state.kept.push(*kept);
+        }
+    }
+    let found = view::find(kind.kind, &state, space, name);
+    let mut object = found.ok_or_else(|| Failure::not_found(kind, name))?;
+    ports::fill(router, call, &mut object).await;
+    Ok(object)
+}
+
+async fn patched(
+    router: &Router,
+    call: &Call,
+    about: &Target,
+    warnings: &mut Vec<String>,
+) -> Outcome {
+    let change = call.object()?;
+    let is_apply = call.media() == "application/apply-patch+yaml";
+    let mut attempt = 1;
+    loop {
+        let now = find(router, about).await?;
+        if now.is_none() && !is_apply {
+            return Err(Failure::not_found(about.kind, &about.name));
+        }
+        if now.is_none() {
+            check_space(router, about).await?;
+        }
+        let mut told = Vec::new();
+        let draft = patch_draft(call, about, &change, now.as_ref(), &mut told)?;
+        match store(router, &draft, now.as_ref(), &mut told).await {
+            // Without a version of its own, the patch holds for the newer object as well.
+            Err(error)
+                if error.reason == "Conflict"
+                    && attempt < ATTEMPTS_MAX
+                    && text(&change, "/metadata/resourceVersion").is_empty() =>
+            {
+                attempt += 1;
+            }
+            Err(error) => return Err(error),
+            Ok(changed) => {
+                warnings.append(&mut told);
+                let status = if now.is_some() { 200 } else { 201 };
+                return Ok(answered(
+                    status,
+                    &shown(router, call, about, changed).await?,
+                ));
+            }
+        }
+    }
+}
+
+/// Applies the patch to the present object.
+fn patch_draft(
+    call: &Call,
+    about: &Target,
+    change: &Value,
+    now: Option<&Current>,
+    warnings: &mut Vec<String>,
+) -> Result<Draft, Failure> {
+    let kind = about.kind.kind;
+    // The object as it was written, with the metadata that clients see.
+    let mut object = now.map_or_else(|| json!({}), |now| now.record.object.clone());
+    if let (Value::Object(fields), Some(now)) = (&mut object, now) {
+        let metadata = now.shown.get("metadata").cloned().unwrap_or_default();
+        fields.insert("metadata".to_owned(), metadata);
+    }
+    let mut applied = now
+        .map(|now| now.record.applied.clone())
+        .unwrap_or_default();
+    let done = match call.media() {
+        "application/merge-patch+json" => {
+            patch::merge(&mut object, change);
+            Ok(())
+        }
+        "application/json-patch+json" => {
+            let refused = |refused: patch::Refused| {
+                Failure::invalid(about.kind, &about.name, "", &refused.to_string())
+            };
+            // Unlike the others, it may be sound and not fit the object.
+            match change.is_array() {
+                true => patch::json_patch(&mut object, change).map_err(refused)?,
+                false => return Err(Failure::bad("a JSON patch is a list of operations")),
+            }
+            Ok(())
+        }
+        "application/strategic-merge-patch+json" => patch::strategic(kind, &mut object, change),
+        "application/apply-patch+yaml" => {
+            let manager = match call.get("fieldManager") {
+                "" => return Err(Failure::bad("fieldManager is required for apply patch")),
+                manager => manager.to_owned(),
+            };
+            let before = applied.get(&manager).cloned().unwrap_or_default();
+            let done = patch::apply(kind, &mut object, &before, change);
+            // A manager that is forgotten only merges with its next apply.
+            if applied.len() >= MANAGERS_MAX
+                && !applied.contains_key(&manager)
+                && let Some(other) = applied.keys().next().cloned()
+            {
+                applied.remove(&other);
+            }
+            applied.insert(manager, draft::intent(change));
+            done
+        }
+        other => {
+            let message = format!("the body of the request was in an unknown format: {other:?}");
+            return Err(Failure::new(415, "UnsupportedMediaType", message));
+        }
+    };
+    done.map_err(|refused| Failure::bad(refused.to_string()))?;
+    let mut draft = Draft::new(call, about, object, now, warnings)?;
+    draft.record.applied = applied;
+    Ok(draft)
+}

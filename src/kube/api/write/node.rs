@@ -1,0 +1,83 @@
+//! Writes nodes: labels, and whether new tasks may be placed on them (`kubectl cordon`).
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{Availability, Node, UpdateNode};
+
+use crate::failure::Failure;
+use super::super::answer::failure;
+use super::super::kept::Record;
+use super::super::router::Router;
+use super::{Changed, Draft};
+
+/// Returns what was written of a node, as opposed to what it reports.
+pub(super) fn record(node: &Node) -> Record {
+    let labels = node
+        .spec
+        .as_ref()
+        .map(|spec| spec.labels.clone())
+        .unwrap_or_default();
+    let spec = match node.availability() {
+        Availability::Active => json!({}),
+        _ => json!({"unschedulable": true}),
+    };
+    Record {
+        object: json!({
+            "apiVersion": "v1",
+            "kind": "Node",
+            "metadata": {"name": node.hostname(), "labels": labels},
+            "spec": spec,
+        }),
+        ..Record::default()
+    }
+}
+
+pub(super) async fn store(
+    router: &Router,
+    draft: &Draft,
+    node: &Node,
+    warnings: &mut Vec<String>,
+) -> Result<Changed, Failure> {
+    let object = &draft.record.object;
+    let labels = object
+        .pointer("/metadata/labels")
+        .and_then(Value::as_object);
+    let labels = labels.into_iter().flatten().filter_map(|(key, value)| {
+        let derived =
+            key.starts_with("kubernetes.io/") || key.starts_with("node-role.kubernetes.io/");
+        (!derived).then(|| (key.clone(), value.as_str().unwrap_or_default().to_owned()))
+    });
+    let mut spec = node.spec.clone().unwrap_or_default();
+    spec.labels = labels.collect::<BTreeMap<_, _>>();
+    let is_closed = object.pointer("/spec/unschedulable") == Some(&json!(true));
+    match (is_closed, node.availability()) {
+        (true, Availability::Active) => spec.set_availability(Availability::Pause),
+        (false, Availability::Pause | Availability::Drain) => {
+            spec.set_availability(Availability::Active);
+        }
+        _ => {}
+    }
+    for (pointer, what) in [
+        ("/metadata/annotations", "annotations"),
+        ("/spec/taints", "taints"),
+    ] {
+        if object.pointer(pointer).is_some() {
+            warnings.push(format!(
+                "{what} of nodes are left out: use labels and constraints"
+            ));
+        }
+    }
+    if !draft.is_dry && node.spec.as_ref() != Some(&spec) {
+        let verb = UpdateNode {
+            node: node.id().to_owned(),
+            version: node.meta().version,
+            spec: Some(spec),
+        };
+        let done = router.client().write(Verb::UpdateNode(verb)).await;
+        done.map_err(|error| failure(error, &draft.about))?;
+    }
+    Ok(Changed::Written)
+}

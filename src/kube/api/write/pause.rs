@@ -1,0 +1,96 @@
+//! Paused Deployments (`kubectl rollout pause`): a changed template waits until they are resumed. Until
+//! then the service has its earlier one, so that all the changes become one rollout.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{Service, SteerUpdate, steer_update::Action};
+use skep_proto::{Code, Result};
+use skep_client::Client;
+
+use super::super::kept::Record;
+use super::super::view::{Workload, is_paused};
+
+/// Has a changed template of a paused Deployment wait.
+pub(super) fn hold(record: &mut Record, now: Option<&Service>, warnings: &mut Vec<String>) {
+    if !is_paused(&record.object) {
+        return;
+    }
+    let Some(now) = now.map(Workload::of) else {
+        let text = "spec.paused: the pods start at once, and only changes wait";
+        return warnings.push(text.to_owned());
+    };
+    if let Some(template) = record.object.pointer_mut("/spec/template")
+        && template != now.template()
+    {
+        record.waiting = std::mem::replace(template, now.template().clone());
+    }
+}
+
+/// Pauses the rollout of a service, if one is under way.
+pub(super) async fn stop(client: &Arc<Client>, service: &Service) -> Result<()> {
+    let verb = SteerUpdate {
+        service: service.id().to_owned(),
+        action: Action::Pause.into(),
+    };
+    match client.write(Verb::SteerUpdate(verb)).await {
+        Err(error) if error.code() == Code::Precondition => Ok(()),
+        done => done.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use skep_proto::v1::ServiceSpec;
+
+    use super::super::super::kept::OBJECT;
+    use super::*;
+
+    fn deployment(image: &str, is_paused: bool) -> Record {
+        let containers = json!([{"name": "web", "image": image}]);
+        let object = json!({"kind": "Deployment", "spec": {
+            "paused": is_paused, "template": {"spec": {"containers": containers}},
+        }});
+        Record {
+            object,
+            ..Record::default()
+        }
+    }
+
+    fn images(record: &Record) -> [Value; 2] {
+        let image = |object: &Value| {
+            let image = object.pointer("/spec/template/spec/containers/0/image");
+            image.cloned().unwrap()
+        };
+        [image(&record.object), image(&record.wanted())]
+    }
+
+    #[test]
+    fn a_template_waits_until_its_deployment_is_resumed() {
+        let service = |record: &Record| Service {
+            spec: Some(ServiceSpec {
+                labels: [(OBJECT.to_owned(), record.print())].into(),
+                ..ServiceSpec::default()
+            }),
+            ..Service::default()
+        };
+        let now = service(&deployment("web:1", false));
+        let held = |mut record: Record, now: &Service| {
+            let mut warnings = Vec::new();
+            hold(&mut record, Some(now), &mut warnings);
+            assert!(warnings.is_empty(), "{warnings:?}");
+            record
+        };
+        let paused = held(deployment("web:1", true), &now);
+        assert!(paused.waiting.is_null());
+        let changed = held(deployment("web:2", true), &service(&paused));
+        assert_eq!(images(&changed), ["web:1", "web:2"]);
+        let again = held(deployment("web:3", true), &service(&changed));
+        assert_eq!(images(&again), ["web:1", "web:3"]);
+        let resumed = held(deployment("web:3", false), &service(&again));
+        assert_eq!(images(&resumed), ["web:3", "web:3"]);
+        assert!(resumed.waiting.is_null());
+    }
+}

@@ -1,0 +1,69 @@
+//! Images that a restart looks up again: with the pull policy `Always`, Kubernetes' nodes ask the
+//! registry for each start, and `kubectl rollout restart` brings what the tag refers to now.
+
+use serde_json::Value;
+
+use crate::text;
+
+/// Returns the containers whose images are looked up again, by name; the main one, without a name,
+/// first.
+pub(super) fn anew(template: &Value) -> Vec<String> {
+    let list = |pointer| template.pointer(pointer).and_then(Value::as_array);
+    let containers = list("/spec/containers").into_iter().flatten().enumerate();
+    let containers = containers.map(|(index, container)| match index {
+        0 => (String::new(), container),
+        _ => (text(container, "/name").to_owned(), container),
+    });
+    let init = list("/spec/initContainers").into_iter().flatten();
+    let init = init.map(|container| (text(container, "/name").to_owned(), container));
+    let all = containers.chain(init);
+    all.filter(|(_, container)| is_always(container))
+        .map(|(name, _)| name)
+        .collect()
+}
+
+/// Returns the name to look up for a container; `None` if the digest that it has stays.
+pub(super) fn reference(image: &str, is_anew: bool) -> Option<&str> {
+    match image.split_once('@') {
+        Some((name, _)) => is_anew.then_some(name),
+        None => Some(image),
+    }
+}
+
+fn is_always(container: &Value) -> bool {
+    let image = text(container, "/image");
+    let name = image.rsplit('/').next().unwrap_or(image);
+    match text(container, "/imagePullPolicy") {
+        _ if name.contains('@') => false,
+        "" => name.split_once(':').is_none_or(|(_, tag)| tag == "latest"),
+        policy => policy == "Always",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_images_that_are_always_pulled_are_looked_up_again() {
+        let container = |name: &str, image: &str, policy: &str| json!({"name": name, "image": image, "imagePullPolicy": policy});
+        let template = json!({"spec": {
+            "containers": [
+                container("web", "r.io:5000/web", ""),
+                container("a", "proxy:1", ""),
+                container("b", "proxy:1", "Always"),
+                container("c", "proxy:latest", "IfNotPresent"),
+                container("d", "proxy@sha256:0123", "Always"),
+            ],
+            "initContainers": [container("e", "busybox:latest", "")],
+        }});
+        assert_eq!(anew(&template), ["", "b", "e"]);
+        assert_eq!(anew(&Value::Null), [""; 0]);
+        let pinned = "web:latest@sha256:0123";
+        assert_eq!(reference(pinned, true), Some("web:latest"));
+        assert_eq!(reference(pinned, false), None);
+        assert_eq!(reference("web:2", false), Some("web:2"));
+    }
+}

@@ -1,0 +1,529 @@
+//! Writes workloads: the service and the object in its label change in one commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde_json::Value;
+use skep_proto::error::TEXT_BYTES_MAX;
+use skep_proto::grants::{Owned, grant_name, labelled_stack};
+use skep_proto::image::name_tag;
+use skep_proto::objects::{Filed, Identified};
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{
+    CreateFile, CreateNetwork, CreateService, Kind, NetworkSpec, RemoveFile, ResolveImageRequest,
+    Service, ServiceSpec, TaskSpec, UpdateFile, UpdateService, VolumeKind, object,
+};
+use skep_proto::{Code, Error, Result};
+use skep_client::{Client, term};
+use skep_compose::FileOf;
+
+use crate::failure::Failure;
+use crate::selector::Labels;
+use crate::text;
+use super::super::answer::failure;
+use super::super::convert::{ConvertedWorkload, convert, written};
+use super::super::history::History;
+use super::super::kept::{self, OBJECT};
+use super::super::merge::merged;
+use super::super::router::Router;
+use super::super::view::{Workload, is_paused, template_of};
+use super::around::remarks;
+use super::{Changed, Draft, claim, pause, pull};
+
+/// Kinds whose earlier templates are kept.
+const HAVE_REVISIONS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet"];
+
+/// Checks what Kubernetes requires of a workload, and that the label of its service can hold it: a larger
+/// one would only be refused after its conversion, which takes long.
+pub(super) fn check(draft: &Draft) -> Result<(), Failure> {
+    check_fields(draft)?;
+    let bytes = draft.record.print().len();
+    if bytes > TEXT_BYTES_MAX {
+        let error = Error::too_long(format!("labels[{OBJECT:?}]"), bytes);
+        return Err(failure(error, &draft.about));
+    }
+    Ok(())
+}
+
+fn check_fields(draft: &Draft) -> Result<(), Failure> {
+    let object = &draft.record.object;
+    let template = template_of(object);
+    let containers = template
+        .pointer("/spec/containers")
+        .and_then(Value::as_array);
+    let containers = containers.map_or(&[][..], Vec::as_slice);
+    if containers.is_empty() {
+        return Err(draft.invalid("spec.template.spec.containers", "Required value"));
+    }
+    for (index, container) in containers.iter().enumerate() {
+        for field in ["name", "image"] {
+            if text(container, &format!("/{field}")).is_empty() {
+                let path = format!("spec.template.spec.containers[{index}].{field}");
+                return Err(draft.invalid(&path, "Required value"));
+            }
+        }
+    }
+    if !matches!(
+        draft.about.kind.kind,
+        "Deployment" | "StatefulSet" | "DaemonSet"
+    ) {
+        return Ok(());
+    }
+    let selector = Labels::of(object.pointer("/spec/selector").unwrap_or(&Value::Null));
+    if selector.is_empty() {
+        return Err(draft.invalid("spec.selector", "Required value"));
+    }
+    if !selector.fit(template.pointer("/metadata/labels")) {
+        let why = "`selector` does not match template `labels`";
+        return Err(draft.invalid("spec.template.metadata.labels", why));
+    }
+    Ok(())
+}
+
+/// Creates the service of a workload, or changes the present one `now`.
+pub(super) async fn store(
+    router: &Router,
+    draft: &Draft,
+    now: Option<&Service>,
+    warnings: &mut Vec<String>,
+) -> Result<Changed, Failure> {
+    check(draft)?;
+    let fail = |error: Error| failure(error, &draft.about);
+    let client = router.client();
+    let space = draft.about.space.as_str();
+    let mut record = draft.record.clone();
+    pause::hold(&mut record, now, warnings);
+    let object = &record.object;
+    let old = now.map(|service| written(&Workload::of(service)));
+    let versions: Vec<&Value> = old.iter().chain([object]).collect();
+    let around = kept::around(client, space, &versions).await.map_err(fail)?;
+    let after = convert(space, object, &around).map_err(fail)?;
+    // An object that cannot be converted any more is replaced as a whole.
+    let before = old
+        .as_ref()
+        .and_then(|old| convert(space, old, &around).ok());
+    let before = before.unwrap_or_default();
+    let known = old.map(|old| remarks(&before, &old, &around));
+    let known: BTreeSet<String> = known.into_iter().flatten().collect();
+    let remarks = remarks(&after, object, &around).into_iter();
+    warnings.extend(remarks.filter(|remark| !known.contains(remark)));
+    let like = match now {
+        Some(_) => None,
+        None => scheduled(client, space, object).await.map_err(fail)?,
+    };
+    let mut spec = match (now.and_then(|service| service.spec.as_ref()), &like) {
+        (Some(now), _) => merged(now, &before.spec, &after.spec).map_err(fail)?,
+        (None, Some(like)) => run_of(client, like, &after).await.map_err(fail)?,
+        (None, None) => after.spec.clone(),
+    };
+    let mounted = claim::mount(client, draft, object, &mut spec, now.or(like.as_ref())).await;
+    warnings.extend(mounted.map_err(fail)?);
+    let mut again = Vec::new();
+    if let Some(now) = now {
+        keep_count(&mut spec, &after, now);
+        let notes = |object: &Value| {
+            template_of(object)
+                .pointer("/metadata/annotations")
+                .cloned()
+        };
+        if notes(object) != notes(&Workload::of(now).record.object) {
+            // Annotations of a template have no effect here but to restart its tasks.
+            spec.task.get_or_insert_default().force_update += 1;
+            again = pull::anew(template_of(object));
+        }
+    }
+    if let Some(now) = now.filter(|_| HAVE_REVISIONS.contains(&draft.about.kind.kind)) {
+        record.history = History::after(now, object);
+    }
+    spec.labels.insert(OBJECT.to_owned(), record.print());
+    let renamed = renamed(&before.spec, &after.spec);
+    again.retain(|name| !renamed.contains(name));
+    for (names, is_anew) in [(renamed, false), (again, true)] {
+        for name in names {
+            warnings.extend(pin(client, &mut spec, &name, now, is_anew).await);
+        }
+    }
+    let mut now = now.cloned();
+    if !draft.is_dry
+        && prepare(client, &before, &after, &mut spec)
+            .await
+            .map_err(fail)?
+    {
+        // The service follows its files, and so has a new version.
+        now = match now {
+            Some(now) => Some(client.service(now.id()).await.map_err(fail)?),
+            None => None,
+        };
+    }
+    let done = apply(client, spec, now.as_ref(), draft.is_dry, warnings).await;
+    let done = done.map_err(fail)?;
+    if let (Some(now), true, false) = (&now, is_paused(object), draft.is_dry) {
+        // The write let a paused rollout go on.
+        pause::stop(client, now).await.map_err(fail)?;
+    }
+    Ok(done)
+}
+
+/// Returns the service of the CronJob that a new Job is a run of (`create job --from`).
+async fn scheduled(client: &Client, space: &str, job: &Value) -> Result<Option<Service>> {
+    let owner = job.pointer("/metadata/ownerReferences/0");
+    let is_run = |owner: &&Value| text(job, "/kind") == "Job" && text(owner, "/kind") == "CronJob";
+    let Some(owner) = owner.filter(is_run) else {
+        return Ok(None);
+    };
+    match client.service(text(owner, "/uid")).await {
+        Ok(found) if Workload::of(&found).space == space => Ok(Some(found)),
+        Err(error) if error.code() != Code::NotFound => Err(error),
+        _ => Ok(None),
+    }
+}
+
+/// Returns the spec of a Job with all settings of the CronJob's service, also those that Kubernetes'
+/// objects do not have.
+async fn run_of(client: &Client, like: &Service, job: &ConvertedWorkload) -> Result<ServiceSpec> {
+    let cron = Workload::of(like);
+    let object = written(&cron);
+    let around = kept::around(client, cron.space, &[&object]).await?;
+    let before = convert(cron.space, &object, &around)?;
+    let spec = like.spec.clone().unwrap_or_default();
+    merged(&spec, &before.spec, &job.spec)
+}
+
+/// Keeps the number of replicas that scaling by load has set.
+pub(super) fn keep_count(spec: &mut ServiceSpec, after: &ConvertedWorkload, now: &Service) {
+    if !after.is_counted
+        && let Some(now) = &now.spec
+        && spec.is_job() == now.is_job()
+        && spec.is_global() == now.is_global()
+    {
+        spec.mode.clone_from(&now.mode);
+    }
+}
+
+/// Writes the spec, or asks for its effect in a dry run.
+pub(super) async fn apply(
+    client: &Arc<Client>,
+    mut spec: ServiceSpec,
+    now: Option<&Service>,
+    is_dry: bool,
+    warnings: &mut Vec<String>,
+) -> Result<Changed> {
+    match write(client, spec.clone(), now, is_dry, warnings).await {
+        // Some managers have an earlier version.
+        Err(error)
+            if error.code() == Code::Precondition && error.field.ends_with("volume_kind") =>
+        {
+            let containers = spec.task.iter_mut().flat_map(TaskSpec::containers_mut);
+            for mount in containers.flat_map(|container| &mut container.mounts) {
+                mount.set_volume_kind(VolumeKind::Unspecified);
+            }
+            warnings.push(format!(
+                "claims do not keep their pods on one node: {}; apply the workload again after the \
+                 upgrade",
+                error.message
+            ));
+            write(client, spec, now, is_dry, warnings).await
+        }
+        done => done,
+    }
+}
+
+async fn write(
+    client: &Arc<Client>,
+    spec: ServiceSpec,
+    now: Option<&Service>,
+    is_dry: bool,
+    warnings: &mut Vec<String>,
+) -> Result<Changed> {
+    let verb = match now {
+        None => Verb::CreateService(CreateService { spec: Some(spec) }),
+        Some(now) => Verb::UpdateService(UpdateService {
+            service: now.id().to_owned(),
+            version: now.meta().version,
+            spec: Some(spec),
+            ..UpdateService::default()
+        }),
+    };
+    let client = client.clone();
+    // In a task of its own: a call within the process runs on the caller's stack, which is deep here.
+    let done = tokio::spawn(async move {
+        if is_dry {
+            let plan = client.plan(verb).await?;
+            let after = plan
+                .after
+                .ok_or_else(|| Error::internal("the plan has no service"))?;
+            return Ok((Changed::Service(after.into()), plan.warnings));
+        }
+        let done = client.write(verb).await?;
+        Ok((Changed::Written, done.warnings))
+    });
+    let done: Result<_> = done
+        .await
+        .map_err(|e| Error::internal(format!("the write broke off: {e}")))?;
+    let (changed, told) = done?;
+    warnings.extend(
+        told.iter()
+            .map(|text| skep_client::terms::Terms::Kube.warning("", text)),
+    );
+    Ok(changed)
+}
+
+/// Returns the containers whose image differs, by name; the main one, without a name, first.
+fn renamed(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+    let companions = after.task.iter().flat_map(|task| &task.companions);
+    let names = std::iter::once(String::new()).chain(companions.map(|c| c.name.clone()));
+    let image = |spec: &ServiceSpec, name: &str| {
+        let container = spec.task.as_ref()?.container_named(name)?;
+        Some(container.image.clone())
+    };
+    names
+        .filter(|name| image(before, name) != image(after, name))
+        .collect()
+}
+
+/// Resolves the image's name of a container, so that all nodes run the same image; with `is_anew`, also
+/// if it has been resolved before. Returns a warning if nobody knows it.
+async fn pin(
+    client: &Arc<Client>,
+    spec: &mut ServiceSpec,
+    name: &str,
+    now: Option<&Service>,
+    is_anew: bool,
+) -> Option<String> {
+    name_tag(spec);
+    let task = spec.task.as_mut()?;
+    let container = task.container_named(name)?;
+    let reference = pull::reference(&container.image, is_anew)?;
+    let request = ResolveImageRequest {
+        reference: reference.to_owned(),
+        registry_auth: container.registry_auth.clone(),
+        local: false,
+    };
+    let mut images = client.images().ok()?;
+    let found = client
+        .bounded(images.resolve(request))
+        .await
+        .unwrap_or_default();
+    // Without the registry's answer a digest stays: the engine's own image may be another one.
+    let is_pinned = container.image.contains('@');
+    if is_anew && found.pinned.is_empty() && (is_pinned || !found.is_known()) {
+        return Some(format!(
+            "image {reference} cannot be looked up again: the tasks start with the one that they had"
+        ));
+    }
+    if !found.is_known() {
+        return Some(format!(
+            "image {} is neither on this manager nor in a registry that answers: each node will \
+             look for it",
+            container.image
+        ));
+    }
+    let before = now.and_then(|now| now.spec.as_ref()?.task.as_ref());
+    found.settle_container(name, task, before);
+    None
+}
+
+/// Creates the networks and files that a workload needs, and points `spec` to the latter.
+///
+/// Returns whether a file changed, and with it the services that use it.
+pub(super) async fn prepare(
+    client: &Arc<Client>,
+    before: &ConvertedWorkload,
+    after: &ConvertedWorkload,
+    spec: &mut ServiceSpec,
+) -> Result<bool> {
+    let renamed = rename_files(spec, &after.spec);
+    let mut has_changed = false;
+    for network in &after.networks {
+        let verb = CreateNetwork {
+            spec: Some(network.clone()),
+        };
+        if before
+            .networks
+            .iter()
+            .any(|other| other.name == network.name)
+        {
+            continue;
+        }
+        match client.write(Verb::CreateNetwork(verb)).await {
+            Err(error) if error.code() == Code::Exists => check_owner(client, network).await?,
+            done => drop(done?),
+        }
+    }
+    for file in &after.files {
+        if renamed.contains(&file.spec.name)
+            || !before.files.iter().any(|other| is_same(other, file))
+        {
+            has_changed |= put(client, file).await?;
+        }
+    }
+    Ok(has_changed)
+}
+
+/// Refuses a namespace's network if another stack owns it, and so decides which names resolve there.
+async fn check_owner(client: &Client, wanted: &NetworkSpec) -> Result<()> {
+    let found = client.network(&wanted.name).await?;
+    let (name, owner, stack) = (
+        found.name(),
+        found.owner_stack(),
+        labelled_stack(&wanted.labels),
+    );
+    if owner.is_empty() || grant_name(owner) == grant_name(stack) {
+        return Ok(());
+    }
+    Err(Error::precondition(format!("belongs to the stack {owner}"))
+        .on(format!("network {name}"))
+        .hint(format!(
+            "remove it, or transfer it: skep stack adopt {} network {name}",
+            grant_name(stack)
+        )))
+}
+
+/// Replaces the ambiguous names that earlier versions gave to the files of keys by those in `wanted`,
+/// which end with a hash. Returns the new names.
+pub(super) fn rename_files(spec: &mut ServiceSpec, wanted: &ServiceSpec) -> BTreeSet<String> {
+    let files = wanted
+        .containers()
+        .flat_map(|c| c.secrets.iter().chain(&c.configs));
+    let mut by_target: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for file in files {
+        by_target.entry(&file.target).or_default().push(&file.name);
+    }
+    let mut renamed = BTreeSet::new();
+    for container in spec.task.iter_mut().flat_map(TaskSpec::containers_mut) {
+        for file in container.secrets.iter_mut().chain(&mut container.configs) {
+            let names = by_target
+                .get(file.target.as_str())
+                .map_or(&[][..], Vec::as_slice);
+            let is_successor = |name: &&&str| {
+                name.split_once('.')
+                    .is_some_and(|(stem, _)| file.name.starts_with(stem))
+            };
+            let is_outdated = !file.name.contains('.') && !names.contains(&file.name.as_str());
+            if let Some(name) = names.iter().find(is_successor).filter(|_| is_outdated) {
+                (file.id, file.name) = (String::new(), (*name).to_owned());
+                renamed.insert(file.name.clone());
+            }
+        }
+    }
+    renamed
+}
+
+fn is_same(one: &FileOf, other: &FileOf) -> bool {
+    (one.kind, &one.spec) == (other.kind, &other.spec)
+}
+
+/// Creates a secret or config, or gives the present one another content. Returns whether it existed.
+async fn put(client: &Arc<Client>, file: &FileOf) -> Result<bool> {
+    let name = &file.spec.name;
+    let listed = client.list(file.kind, vec![term("name", name)]).await?;
+    let now = listed.into_iter().find_map(|found| {
+        let own = match &found.object {
+            Some(object::Object::Config(config)) => config.name() == name,
+            Some(object::Object::Secret(secret)) => secret.name() == name,
+            _ => false,
+        };
+        found
+            .identified()
+            .filter(|_| own)
+            .map(|found| found.meta().clone())
+    });
+    let kind = file.kind.into();
+    let spec = Some(file.spec.clone());
+    let is_there = now.is_some();
+    let verb = match now {
+        None => Verb::CreateFile(CreateFile { kind, spec }),
+        Some(now) => Verb::UpdateFile(UpdateFile {
+            kind,
+            reference: now.id,
+            version: now.version,
+            spec,
+            keep_services: false,
+        }),
+    };
+    client.write(verb).await?;
+    Ok(is_there)
+}
+
+/// Removes the files of a workload that is gone. Those that others use stay.
+pub(super) async fn clean_up(client: &Arc<Client>, space: &str, object: &Value) {
+    let around = kept::around(client, space, &[object])
+        .await
+        .unwrap_or_default();
+    let files = convert(space, object, &around)
+        .map(|made| made.files)
+        .unwrap_or_default();
+    for file in files {
+        let verb = RemoveFile {
+            kind: Kind::into(file.kind),
+            reference: file.spec.name,
+        };
+        if let Err(error) = client.write(Verb::RemoveFile(verb)).await {
+            tracing::debug!(%error, "a file of a removed workload stays");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::kinds;
+    use super::super::super::kept::Record;
+    use super::super::super::request::Target;
+    use super::*;
+
+    #[test]
+    fn files_of_earlier_versions_get_their_unique_names() {
+        let with = |names: [&str; 2]| {
+            let mut spec = ServiceSpec::default();
+            let container = spec
+                .task
+                .get_or_insert_default()
+                .container
+                .get_or_insert_default();
+            for (name, target) in names.into_iter().zip(["/a", "/b"]) {
+                container.secrets.push(skep_proto::v1::FileReference {
+                    name: name.to_owned(),
+                    target: target.to_owned(),
+                    ..Default::default()
+                });
+            }
+            spec
+        };
+        let mut spec = with(["shop_db-admin-password", "by-hand"]);
+        let renamed = rename_files(
+            &mut spec,
+            &with(["shop_db-admin-password.0a", "shop_tls-crt.1b"]),
+        );
+        assert_eq!(spec, with(["shop_db-admin-password.0a", "by-hand"]));
+        assert_eq!(renamed.len(), 1);
+    }
+
+    #[test]
+    fn an_object_that_its_label_cannot_hold_is_refused_before_its_conversion() {
+        let with = |note: String| {
+            let object = json!({
+                "metadata": {"name": "web", "annotations": {"note": note}},
+                "spec": {"template": {"spec": {"containers": [{"name": "web", "image": "web:1"}]}}},
+            });
+            check(&Draft {
+                about: Target {
+                    kind: kinds::named("Job").unwrap(),
+                    space: "default".to_owned(),
+                    name: "web".to_owned(),
+                },
+                record: Record {
+                    object,
+                    ..Record::default()
+                },
+                is_dry: false,
+            })
+        };
+        assert_eq!(with("x".repeat(TEXT_BYTES_MAX / 2)), Ok(()));
+        let refused = with("x".repeat(TEXT_BYTES_MAX)).unwrap_err();
+        assert_eq!(refused.reason, "Invalid");
+        let words = "labels[\"io.skep.kubernetes.object\"]: is 262";
+        assert!(refused.message.contains(words), "{refused}");
+    }
+}

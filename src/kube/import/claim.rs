@@ -1,0 +1,395 @@
+//! Names of the volumes of claims.
+//!
+//! A claim's volume is `NAMESPACE_CLAIM`, and those of a StatefulSet are `NAMESPACE_SET-TEMPLATE-SLOT`.
+//! These forms are ambiguous, so a name that does not fit them, or whose volume another claim has, gets a
+//! hash instead. Within a namespace [`Bindings`] keeps volumes apart. Across namespaces the names do: what
+//! follows the last `_` is either a plain name, or has a hash that covers the namespace.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_proto::names::KUBE_DEFAULT_SPACE as DEFAULT;
+use skep_compose::import::units;
+
+/// Ends of the sources that name a volume for each pod: by its ordinal plus one, and by its ordinal.
+const SLOT: &str = "{{.Task.Slot}}";
+const INDEX: &str = "{{.Task.Index}}";
+/// Maximum length of the namespace in a volume's name, so that the whole fits a file name.
+const SPACE_MAX: usize = 128;
+
+/// Claim, or template of claims, that a volume belongs to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Owner {
+    /// A claim, by its name.
+    Claim(String),
+    /// An entry of a StatefulSet's `volumeClaimTemplates`, which has a claim for each pod.
+    Template { set: String, name: String },
+}
+
+/// Sources of an owner's mounts by folder. The empty folder is the whole volume; other entries are the
+/// separate volumes that earlier versions made for a `subPath`.
+pub type Sources = BTreeMap<String, String>;
+
+impl Owner {
+    /// Returns the claim's name; for a template, without the pod's ordinal.
+    pub fn name(&self) -> String {
+        match self {
+            Self::Claim(name) => name.clone(),
+            Self::Template { set, name } => format!("{name}-{set}"),
+        }
+    }
+
+    /// Returns the source that earlier versions gave a folder. They shortened names, so two owners may
+    /// have the same.
+    pub fn earlier(&self, space: &str, folder: &str) -> String {
+        match self {
+            Self::Claim(name) => format!("{space}_{}", units::name(&format!("{name}-{folder}"))),
+            Self::Template { set, name } => {
+                let key = units::name(&format!("{set}-{name}-{folder}"));
+                match space == DEFAULT || key.starts_with(&format!("{space}_")) {
+                    true => format!("{key}-{SLOT}"),
+                    false => format!("{space}_{key}-{SLOT}"),
+                }
+            }
+        }
+    }
+
+    /// Whether this or an earlier version may have given a folder this source.
+    pub fn may_have(&self, space: &str, folder: &str, source: &str) -> bool {
+        source == self.earlier(space, folder)
+            || (folder.is_empty() && self.candidates(space).iter().any(|own| own == source))
+    }
+
+    /// Returns the sources that it can be bound to, the preferred one first.
+    fn candidates(&self, space: &str) -> Vec<String> {
+        let is_plain = |name: &str| {
+            space.len() <= SPACE_MAX && !name.contains('_') && units::name(name) == name
+        };
+        let prefix: String = space.chars().take(SPACE_MAX).chain(['_']).collect();
+        let hashed = |name: &str| hashed(name, &[space, name]);
+        let mut all = Vec::new();
+        match self {
+            Self::Claim(name) => {
+                all.extend(is_plain(name).then(|| format!("{prefix}{name}")));
+                // The ordinal stays outside of the hash, so that a StatefulSet can take the claim over.
+                all.push(match numbered(name) {
+                    Some((stem, ordinal)) => format!("{prefix}{}-{ordinal}", hashed(stem)),
+                    None => format!("{prefix}{}", hashed(name)),
+                });
+            }
+            Self::Template { set, name } => {
+                let (key, stem) = (format!("{set}-{name}"), self.name());
+                let own = if space == DEFAULT { "" } else { &prefix };
+                all.extend(is_plain(&key).then(|| format!("{own}{key}-{SLOT}")));
+                let key = self::hashed(&key, &[space, set, name]);
+                all.push(format!("{own}{key}-{SLOT}"));
+                // For claims that were in use before the StatefulSet.
+                all.extend(is_plain(&stem).then(|| format!("{prefix}{stem}-{INDEX}")));
+                all.push(format!("{prefix}{}-{INDEX}", hashed(&stem)));
+            }
+        }
+        all
+    }
+
+    /// Whether both are the same, or one is a claim that has its name from the other.
+    fn is_related(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Claim(claim), template @ Self::Template { .. })
+            | (template @ Self::Template { .. }, Self::Claim(claim)) => {
+                numbered(claim).is_some_and(|(stem, _)| stem == template.name())
+            }
+            _ => self == other,
+        }
+    }
+}
+
+/// Returns the beginning of a name, a dot, and a hash of `identity`.
+pub(super) fn hashed(name: &str, identity: &[&str]) -> String {
+    let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
+    for part in identity {
+        hash.update(format!("{}:{part}", part.len()).as_bytes());
+    }
+    let hash = hash.finish();
+    let hex = hash.as_ref().iter().take(12).map(|b| format!("{b:02x}"));
+    format!("{}.{}", units::name(name), hex.collect::<String>())
+}
+
+/// Splits a name such as `data-db-0`.
+fn numbered(name: &str) -> Option<(&str, u32)> {
+    let (stem, digits) = name.rsplit_once('-')?;
+    let number: u32 = digits.parse().ok()?;
+    (number.to_string() == digits).then_some((stem, number))
+}
+
+/// Returns the folder that a `subPath` names; empty for the whole volume.
+pub fn folder(sub_path: &str) -> String {
+    let parts = sub_path.split('/').filter(|part| !["", "."].contains(part));
+    parts.collect::<Vec<_>>().join("/")
+}
+
+/// Returns what the names of all volumes of a source begin with.
+pub fn prefix(source: &str) -> &str {
+    source.split_once("{{").map_or(source, |(start, _)| start)
+}
+
+/// Returns the volume that a source names for the pod with this ordinal.
+pub fn volume(source: &str, ordinal: u32) -> String {
+    let source = source.replace(SLOT, &(u64::from(ordinal) + 1).to_string());
+    source.replace(INDEX, &ordinal.to_string())
+}
+
+/// Returns the ordinal of the pod for which a template's source names this volume.
+pub fn ordinal(source: &str, name: &str) -> Option<u32> {
+    let (_, number) = numbered(name)?;
+    let ordinal = number.checked_sub(source.ends_with(SLOT).into())?;
+    (volume(source, ordinal) == name).then_some(ordinal)
+}
+
+/// How a source ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum End {
+    Plain,
+    Number(u32),
+    EachPod,
+}
+
+fn split(source: &str) -> (String, End) {
+    let of_pods = source.strip_suffix(SLOT).or(source.strip_suffix(INDEX));
+    let (stem, end) = match (of_pods.and_then(|s| s.strip_suffix('-')), numbered(source)) {
+        (Some(stem), _) => (stem, End::EachPod),
+        (None, Some((stem, number))) => (stem, End::Number(number)),
+        (None, None) => (source, End::Plain),
+    };
+    (stem.to_owned(), end)
+}
+
+/// Volumes of the claims of one namespace.
+#[derive(Debug)]
+pub struct Bindings {
+    space: String,
+    sources: BTreeMap<Owner, Sources>,
+    owners: BTreeMap<(String, End), BTreeSet<Owner>>,
+    /// By [`Owner::name`]. If two have the same, the claims of that name are those of the first.
+    templates: BTreeMap<String, Owner>,
+}
+
+impl Bindings {
+    /// Creates it for a namespace without claims.
+    pub fn new(space: &str) -> Self {
+        Self {
+            space: space.to_owned(),
+            sources: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            templates: BTreeMap::new(),
+        }
+    }
+
+    /// Records a source that a folder has already. One that was recorded before stays.
+    pub fn insert(&mut self, owner: &Owner, folder: &str, source: &str) {
+        let sources = self.sources.entry(owner.clone()).or_default();
+        sources
+            .entry(folder.into())
+            .or_insert_with(|| source.into());
+        let owners = self.owners.entry(split(source)).or_default();
+        owners.insert(owner.clone());
+        if let Owner::Template { .. } = owner {
+            let first = self.templates.entry(owner.name());
+            first.or_insert_with(|| owner.clone());
+        }
+    }
+
+    /// Iterates over all owners, with what was recorded for them.
+    pub fn all(&self) -> impl Iterator<Item = (&Owner, &Sources)> {
+        self.sources.iter()
+    }
+
+    /// Returns what was recorded for an owner itself.
+    pub fn own(&self, owner: &Owner) -> Sources {
+        self.sources.get(owner).cloned().unwrap_or_default()
+    }
+
+    /// Returns the template that a claim has its name from, and the ordinal of its pod.
+    pub fn template_of(&self, claim: &str) -> Option<(&Owner, u32)> {
+        let (stem, ordinal) = numbered(claim)?;
+        Some((self.templates.get(stem)?, ordinal))
+    }
+
+    /// Returns the sources that an owner's mounts get: for a claim of a StatefulSet, its pod's volumes.
+    pub fn of(&self, owner: &Owner) -> Sources {
+        let Owner::Claim(claim) = owner else {
+            return self.own(owner);
+        };
+        let Some((template, ordinal)) = self.template_of(claim) else {
+            return self.own(owner);
+        };
+        let sources = self.own(template).into_iter();
+        let volumes = sources.map(|(folder, source)| (folder, volume(&source, ordinal)));
+        volumes.collect()
+    }
+
+    /// Returns another owner that has a volume of this source.
+    pub fn rival(&self, owner: &Owner, source: &str) -> Option<&Owner> {
+        let (stem, end) = split(source);
+        let between = |from, to| self.owners.range((stem.clone(), from)..=(stem.clone(), to));
+        let overlapping = match end {
+            End::Plain => vec![between(end, end)],
+            End::Number(_) => vec![between(end, end), between(End::EachPod, End::EachPod)],
+            End::EachPod => vec![between(End::Number(0), end)],
+        };
+        let mut owners = overlapping.into_iter().flatten().flat_map(|(_, all)| all);
+        owners.find(|other| !owner.is_related(other))
+    }
+
+    /// Returns the source of an owner's whole volume, and chooses one if it has none. A template takes
+    /// over the volumes of claims with its name for which `is_used` holds: `None` if no source names
+    /// all of these.
+    pub fn bind(&mut self, owner: &Owner, is_used: impl Fn(&str) -> bool) -> Option<String> {
+        self.of(owner)
+            .remove("")
+            .or_else(|| self.choose(owner, is_used))
+    }
+
+    /// Like [`Self::bind`], but gives a claim a volume of its own even while a StatefulSet's takes its place.
+    pub fn choose(&mut self, owner: &Owner, is_used: impl Fn(&str) -> bool) -> Option<String> {
+        if let Some(source) = self.own(owner).remove("") {
+            return Some(source);
+        }
+        let mut used = self.named_after(owner);
+        used.retain(|(_, name)| is_used(name));
+        let source = owner.candidates(&self.space).into_iter().find(|source| {
+            self.rival(owner, source).is_none()
+                && used.iter().all(|(at, name)| volume(source, *at) == *name)
+        })?;
+        self.insert(owner, "", &source);
+        Some(source)
+    }
+
+    /// Returns the ordinals and volumes of the claims that a new template takes over.
+    fn named_after(&self, owner: &Owner) -> Vec<(u32, &str)> {
+        let stem = owner.name();
+        if matches!(owner, Owner::Claim(_)) || self.templates.contains_key(&stem) {
+            return Vec::new();
+        }
+        // The dot follows the hyphen in ASCII.
+        let range = Owner::Claim(format!("{stem}-"))..Owner::Claim(format!("{stem}."));
+        let claims = self.sources.range(range).filter_map(|(claim, sources)| {
+            let name = claim.name();
+            let (_, ordinal) = numbered(&name).filter(|(own, _)| *own == stem)?;
+            Some((ordinal, sources.get("")?.as_str()))
+        });
+        claims.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use skep_proto::volumes::NAME_BYTES_MAX;
+
+    use super::*;
+
+    fn claim(name: &str) -> Owner {
+        Owner::Claim(name.to_owned())
+    }
+
+    fn template(set: &str, name: &str) -> Owner {
+        let (set, name) = (set.to_owned(), name.to_owned());
+        Owner::Template { set, name }
+    }
+
+    fn bound(space: &str, owners: &[Owner]) -> Vec<String> {
+        let mut bindings = Bindings::new(space);
+        let sources = owners.iter().map(|owner| bindings.bind(owner, |_| true));
+        sources.map(Option::unwrap).collect()
+    }
+
+    #[test]
+    fn plain_names_are_those_of_earlier_versions() {
+        let owners = [claim("files"), template("db", "data"), claim("data-db-0")];
+        assert_eq!(
+            bound("shop", &owners),
+            [
+                "shop_files",
+                "shop_db-data-{{.Task.Slot}}",
+                "shop_db-data-1"
+            ]
+        );
+        assert_eq!(
+            bound("default", &owners),
+            ["default_files", "db-data-{{.Task.Slot}}", "db-data-1"]
+        );
+    }
+
+    #[test]
+    fn the_hash_never_changes() {
+        assert_eq!(
+            bound("shop", &[claim("a.b-7")]),
+            ["shop_a-b.489cbe721ad545fd5f6a71b2-7"]
+        );
+    }
+
+    #[test]
+    fn a_template_takes_over_claims_that_are_in_use() {
+        let owners = [claim("data-db-1"), template("db", "data")];
+        assert_eq!(
+            bound("shop", &owners),
+            ["shop_data-db-1", "shop_data-db-{{.Task.Index}}"]
+        );
+        let long = "d".repeat(200);
+        let owners = [claim(&format!("{long}-db-1")), template("db", &long)];
+        let sources = bound("shop", &owners);
+        assert_eq!(sources[0], volume(&sources[1], 1));
+    }
+
+    /// Names that are likely to be confused: the same few parts, joined in all ways, some very long.
+    fn name() -> impl Strategy<Value = String> {
+        let start = prop_oneof![4 => Just(0), 1 => 36..42_usize, 1 => Just(240)];
+        let rest = "[ab](([-]|[-._]|--)[ab012]){0,3}";
+        (start, rest).prop_map(|(length, rest)| "a".repeat(length) + &rest)
+    }
+
+    fn owner() -> impl Strategy<Value = Owner> {
+        prop_oneof![
+            name().prop_map(Owner::Claim),
+            (name(), name()).prop_map(|(set, name)| Owner::Template { set, name }),
+        ]
+    }
+
+    fn space() -> impl Strategy<Value = String> {
+        let short = prop::sample::select(&[DEFAULT, "a", "a_b"][..]);
+        prop_oneof![4 => short.prop_map(str::to_owned), 1 => name()]
+    }
+
+    proptest! {
+        #[test]
+        fn different_claims_never_share_a_volume(
+            owners in prop::collection::vec((space(), owner()), 1..120),
+        ) {
+            let mut spaces: BTreeMap<&str, Bindings> = BTreeMap::new();
+            let mut claims: BTreeMap<String, (&str, String)> = BTreeMap::new();
+            let mut templates: BTreeMap<String, &Owner> = BTreeMap::new();
+            for (space, owner) in &owners {
+                let bindings = spaces.entry(space).or_insert_with(|| Bindings::new(space));
+                let Some(source) = bindings.bind(owner, |_| true) else {
+                    prop_assert!(!bindings.named_after(owner).is_empty());
+                    continue;
+                };
+                prop_assert_eq!(bindings.bind(owner, |_| true), Some(source.clone()));
+                prop_assert!(space == DEFAULT || space.len() > SPACE_MAX
+                    || source.starts_with(&format!("{space}_")), "{}", source);
+                for ordinal in [0, 1, 2, u32::MAX] {
+                    let volume = volume(&source, ordinal);
+                    prop_assert!(volume.len() <= NAME_BYTES_MAX);
+                    let name = match owner {
+                        Owner::Claim(name) => name.clone(),
+                        Owner::Template { .. } => {
+                            prop_assert_eq!(*templates.entry(volume.clone()).or_insert(owner), owner);
+                            format!("{}-{ordinal}", owner.name())
+                        }
+                    };
+                    let own = (space.as_str(), name);
+                    prop_assert_eq!(&*claims.entry(volume).or_insert(own.clone()), &own);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! Import of Kubernetes manifests: workloads become services; the objects around them become their
+//! ports, aliases, files and replica counts.
+
+mod allowance;
+pub(crate) mod claim;
+mod container;
+mod data;
+mod environment;
+mod index;
+mod placement;
+mod pod;
+mod rollout;
+mod service;
+mod types;
+mod unsupported_keys;
+mod volume;
+mod workload;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use skep_proto::names::KUBE_DEFAULT_SPACE;
+use skep_proto::{Error, Result};
+use skep_compose::import::Imported;
+use skep_compose::import::file::File;
+use skep_compose::import::read;
+use skep_compose::import::remarks::Remarks;
+
+use crate::selector;
+use data::Shelf;
+use types::{ContainerPort, Meta, Words};
+pub use unsupported_keys::UNSUPPORTED_KEYS;
+use unsupported_keys::instead;
+
+/// Maximum nesting depth of `List` objects.
+const DEPTH_MAX: usize = 8;
+
+/// Kinds that run pods.
+const WORKLOADS: &[&str] = &[
+    "Deployment",
+    "StatefulSet",
+    "DaemonSet",
+    "Job",
+    "CronJob",
+    "ReplicaSet",
+    "ReplicationController",
+    "Pod",
+];
+
+/// A converted workload, with the services created from it.
+struct ConvertedWorkload {
+    who: String,
+    kind: String,
+    name: String,
+    labels: Words,
+    /// Services with their ports; the first one has the workload's name.
+    services: Vec<(String, Vec<ContainerPort>)>,
+    /// Headless Kubernetes Services that select it: each remark's name, and its own.
+    headless: Vec<(String, String)>,
+    /// Whether a Kubernetes Service with an address of its own leads to it.
+    has_address: bool,
+}
+
+/// State of the import of a Kubernetes manifest.
+#[derive(Default)]
+struct Import {
+    file: File,
+    remarks: Remarks,
+    objects: read::Objects,
+    shelf: Shelf,
+    /// Whether the stack has other parts, whose names this import cannot see.
+    is_partial: bool,
+    /// Namespace of the objects; `None` if they have several.
+    space: Option<String>,
+    /// Volumes of claims, by namespace.
+    claims: BTreeMap<String, claim::Bindings>,
+    /// Keys of volumes in the file that were chosen freely, by what the volume is.
+    volume_keys: BTreeMap<String, String>,
+    made: Vec<ConvertedWorkload>,
+    /// Index of `made`; `None` until all workloads are converted.
+    index: Option<index::Index>,
+    /// Where a port of a service's address leads, by the service and the port with its protocol.
+    leads: BTreeMap<(String, String), String>,
+    /// Service that has each published port; `None` until all workloads are converted.
+    published: Option<service::Published>,
+}
+
+/// Converts a manifest to a stack.
+pub fn import(text: &str) -> Result<Imported> {
+    let documents = read::documents(text).map_err(|error| match text.contains("{{") {
+        true => error.hint("templates have to be filled in: helm template … | skep import kube -"),
+        false => error,
+    })?;
+    let mut objects = Vec::new();
+    for document in documents {
+        flatten(document, &mut objects, 0)?;
+    }
+    for object in &objects {
+        let selector = object.pointer("/spec/selector").unwrap_or(&Value::Null);
+        selector::check_size(selector).map_err(|why| {
+            let who = [word(object, "/kind"), word(object, "/metadata/name")].join(" ");
+            Error::invalid(who, format!("its selector {why}"))
+        })?;
+    }
+    convert(Import::default(), objects)
+}
+
+/// Converts one workload, with the objects around it, to a part of its namespace's stack.
+pub fn for_api(objects: Vec<Value>) -> Result<Imported> {
+    let import = Import {
+        is_partial: true,
+        ..Import::default()
+    };
+    convert(import, objects)
+}
+
+fn convert(mut import: Import, mut objects: Vec<Value>) -> Result<Imported> {
+    import.name(&objects);
+    import.bind_templates(&objects);
+    // Imports data first, then workloads, then the objects that refer to both.
+    let is_data = |kind: &str| ["ConfigMap", "Secret"].contains(&kind);
+    let rank = |kind: &str| match kind {
+        kind if is_data(kind) => 0,
+        kind if WORKLOADS.contains(&kind) => 1,
+        _ => 2,
+    };
+    objects.sort_by_key(|object| rank(word(object, "/kind")));
+    for object in &objects {
+        import.object(object)?;
+    }
+    import.finish();
+    Ok(Imported {
+        file: import.file,
+        remarks: import.remarks,
+    })
+}
+
+fn flatten(document: Value, objects: &mut Vec<Value>, depth: usize) -> Result<()> {
+    let kind = word(&document, "/kind");
+    if kind.is_empty() {
+        return Err(Error::invalid(
+            "FILE",
+            format!("document {} has no kind", objects.len() + 1),
+        )
+        .hint("objects of Kubernetes are understood, as kubectl apply takes them"));
+    }
+    if !kind.ends_with("List") || depth > DEPTH_MAX {
+        objects.push(document);
+        return Ok(());
+    }
+    if let Value::Object(mut list) = document
+        && let Some(Value::Array(items)) = list.remove("items")
+    {
+        for item in items {
+            flatten(item, objects, depth + 1)?;
+        }
+    }
+    Ok(())
+}
+
+fn word<'a>(value: &'a Value, pointer: &str) -> &'a str {
+    let found = value.pointer(pointer).and_then(Value::as_str);
+    found.unwrap_or_default()
+}
+
+impl Import {
+    /// Names the stack after the objects' namespace.
+    fn name(&mut self, objects: &[Value]) {
+        let spaces = objects.iter().map(|o| word(o, "/metadata/namespace"));
+        let spaces: BTreeSet<&str> = spaces.filter(|s| !s.is_empty()).collect();
+        let mut names = spaces.iter();
+        match (names.next(), names.next()) {
+            (Some(&"default") | None, None) => self.space = Some(KUBE_DEFAULT_SPACE.to_owned()),
+            (Some(one), None) => {
+                self.space = Some((*one).to_owned());
+                self.file.name = skep_compose::import::units::name(one).to_ascii_lowercase();
+            }
+            _ => {
+                let all: Vec<&str> = spaces.into_iter().collect();
+                let text = "are one stack here: import them one by one to keep them apart";
+                self.remarks
+                    .say(&format!("namespaces {}", all.join(" and ")), text);
+            }
+        }
+    }
+
+    fn object(&mut self, object: &Value) -> Result<()> {
+        let kind = word(object, "/kind");
+        let name = word(object, "/metadata/name");
+        let who = format!("{kind} {name}");
+        if WORKLOADS.contains(&kind) && self.is_elsewhen(&who, object) {
+            return Ok(());
+        }
+        match kind {
+            "ConfigMap" | "Secret" => {
+                let data: types::Data = self.read(object, &who)?;
+                data.metadata.labels.settle();
+                self.annotations(&who, &data.metadata);
+                self.shelf.put(kind, &who, data)
+            }
+            "Pod" => {
+                let pod: types::Pod = self.read(object, &who)?;
+                let workload = types::Workload {
+                    metadata: pod.metadata.clone(),
+                    spec: types::WorkloadSpec {
+                        template: pod,
+                        ..types::WorkloadSpec::default()
+                    },
+                };
+                self.workload(kind, &who, workload)
+            }
+            kind if WORKLOADS.contains(&kind) => {
+                let workload = self.read(object, &who)?;
+                self.workload(kind, &who, workload)
+            }
+            "Service" => {
+                let service: types::Service = self.read(object, &who)?;
+                service.metadata.labels.settle();
+                self.annotations(&who, &service.metadata);
+                self.service(&who, &service);
+                Ok(())
+            }
+            "HorizontalPodAutoscaler" => {
+                let autoscaler: types::Autoscaler = self.read(object, &who)?;
+                autoscaler.metadata.labels.settle();
+                self.annotations(&who, &autoscaler.metadata);
+                self.autoscaler(&who, &autoscaler);
+                Ok(())
+            }
+            "PodDisruptionBudget" => {
+                let budget: types::Budget = self.read(object, &who)?;
+                budget.metadata.labels.settle();
+                self.annotations(&who, &budget.metadata);
+                self.budget(&who, &budget);
+                Ok(())
+            }
+            "PersistentVolumeClaim" => {
+                let text = "is a volume on the node of its first task: its size, class and access \
+                            modes have no effect";
+                self.remarks.say(&who, text);
+                Ok(())
+            }
+            kind => {
+                self.remarks
+                    .say(&who, format!("is left out: {}", instead(kind)));
+                Ok(())
+            }
+        }
+    }
+
+    fn read<T: DeserializeOwned>(&mut self, object: &Value, who: &str) -> Result<T> {
+        self.objects.read(object, who)
+    }
+
+    /// Whether a Helm hook runs only at other times than an install or upgrade.
+    fn is_elsewhen(&mut self, who: &str, object: &Value) -> bool {
+        let when = word(object, "/metadata/annotations/helm.sh~1hook");
+        if when.is_empty() {
+            return false;
+        }
+        let deploys = ["pre-install", "post-install", "pre-upgrade", "post-upgrade"];
+        let is_elsewhen = !when.split(',').any(|w| deploys.contains(&w.trim()));
+        let text = match is_elsewhen {
+            true => format!("is left out: it is a hook that Helm runs at {when}, not at a deploy"),
+            false => format!(
+                "is a hook that Helm runs at {when}: here it runs when the stack is deployed, and \
+                 services that need it first say so by depends_on"
+            ),
+        };
+        self.remarks.say(who, text);
+        is_elsewhen
+    }
+
+    /// Reports annotations that are left out, because some of them configure a controller.
+    fn annotations(&mut self, who: &str, meta: &Meta) {
+        meta.annotations.settle();
+        let own = |key: &str| {
+            let domain = key.split('/').next().unwrap_or_default();
+            domain.ends_with("kubernetes.io") || domain.ends_with("helm.sh")
+        };
+        let names: Vec<&str> = meta.annotations.keys().map(String::as_str).collect();
+        let names: Vec<&str> = names.into_iter().filter(|name| !own(name)).collect();
+        if !names.is_empty() {
+            let text = "annotations are left out, nobody here reads them";
+            self.remarks
+                .say(who, format!("{text}: {}", names.join(", ")));
+        }
+    }
+
+    fn finish(&mut self) {
+        self.headless();
+        std::mem::take(&mut self.objects).tell(UNSUPPORTED_KEYS, &mut self.remarks);
+        for who in self.shelf.unused() {
+            self.remarks
+                .say(&who, "is left out: no container here uses it");
+        }
+        if !self.file.secrets.is_empty() {
+            self.remarks.say(
+                "secrets",
+                "are in the file in clear, as they were before: keep it as safe",
+            );
+        }
+    }
+}

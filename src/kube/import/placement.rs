@@ -1,0 +1,154 @@
+//! Scheduling rules of pods, converted to constraints and preferences.
+
+use skep_compose::import::file::{Placement, Preference, Service};
+
+use super::Import;
+use super::types::{Expression, Pod, Selector, Words};
+
+const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// Whether the label marks a control-plane node, which is a manager here.
+fn is_role(key: &str) -> bool {
+    let role = key.strip_prefix("node-role.kubernetes.io/");
+    role.is_some_and(|role| ["control-plane", "master"].contains(&role))
+}
+
+/// Returns a label's key without its domain.
+fn short(key: &str) -> &str {
+    key.rsplit('/').next().unwrap_or(key)
+}
+
+impl Selector {
+    /// Whether the selector matches these labels.
+    pub fn selects(&self, labels: &Words) -> bool {
+        let has = |(key, value): (&String, _)| labels.get(key) == Some(value);
+        let meets = |expression: &Expression| {
+            let value = labels.get(&*expression.key);
+            let is_one = value.is_some_and(|value| expression.values.contains(value));
+            match &*expression.operator {
+                "In" => is_one,
+                "NotIn" => !is_one,
+                "Exists" => value.is_some(),
+                _ => value.is_none(),
+            }
+        };
+        !(self.match_labels.is_empty() && self.match_expressions.is_empty())
+            && self.match_labels.iter().all(has)
+            && self.match_expressions.iter().all(meets)
+    }
+}
+
+impl Import {
+    /// Converts the scheduling rules of a pod.
+    pub(super) fn placement(&mut self, who: &str, pod: &Pod, service: &mut Service) {
+        let spec = &pod.spec;
+        let placement = &mut service.deploy.placement;
+        if !spec.node_name.is_empty() {
+            let constraint = format!("node.hostname=={}", spec.node_name);
+            placement.constraints.push(constraint.into());
+        }
+        for (key, value) in &spec.node_selector {
+            self.constraint(who, key, "==", value, placement);
+        }
+        let required = &spec.affinity.node_affinity.required.node_selector_terms;
+        match required.as_slice() {
+            [] => {}
+            [term] => {
+                for expression in &term.match_expressions {
+                    self.expression(who, expression, placement);
+                }
+            }
+            _ => {
+                let text = "its node affinity is left out: constraints all have to be met, and it \
+                            has alternatives; give the nodes a label of their own";
+                self.remarks.say(who, text);
+            }
+        }
+        for term in &spec.affinity.pod_anti_affinity.required {
+            let is_own = term.label_selector.selects(&pod.metadata.labels);
+            // Omits the selector from the report, because a remark covers those of other workloads.
+            term.label_selector.settle();
+            if !is_own {
+                let text =
+                    "is not kept away from others: x-skep.anti_affinity names their services";
+                self.remarks.say(who, text);
+            } else if *term.topology_key == *HOSTNAME {
+                placement.max_replicas_per_node = Some(1);
+            } else {
+                let label = self.label(who, &term.topology_key, "VALUE");
+                let rule = format!("@node.labels.{label}").into();
+                service.skep.anti_affinity.push(rule);
+            }
+        }
+        for spread in &spec.topology_spread_constraints {
+            // The scheduler spreads tasks over nodes by default.
+            if *spread.topology_key != *HOSTNAME {
+                let label = self.label(who, &spread.topology_key, "VALUE");
+                placement.preferences.push(Preference {
+                    spread: format!("node.labels.{label}").into(),
+                });
+            }
+            if *spread.when_unsatisfiable == *"DoNotSchedule" {
+                let text = "is spread as evenly as can be, and runs where it cannot";
+                self.remarks.say(who, text);
+            }
+        }
+    }
+
+    fn expression(&mut self, who: &str, expression: &Expression, placement: &mut Placement) {
+        let key = &*expression.key;
+        match (&*expression.operator, expression.values.as_slice()) {
+            ("In", [value]) => self.constraint(who, key, "==", value, placement),
+            ("NotIn", values) => {
+                for value in values {
+                    self.constraint(who, key, "!=", value, placement);
+                }
+            }
+            ("Exists", _) => self.constraint(who, key, "==", "", placement),
+            ("DoesNotExist", _) => self.constraint(who, key, "!=", "", placement),
+            (operator, _) => {
+                let text = format!(
+                    "the affinity to nodes by {key} ({operator}) is left out: a constraint compares \
+                     with one value"
+                );
+                self.remarks.say(who, text);
+            }
+        }
+    }
+
+    fn constraint(
+        &mut self,
+        who: &str,
+        key: &str,
+        operator: &str,
+        value: &str,
+        placement: &mut Placement,
+    ) {
+        // A constraint needs a value to compare with.
+        let value = if value.is_empty() { "true" } else { value };
+        let constraint = match key.trim_start_matches("beta.") {
+            HOSTNAME => format!("node.hostname{operator}{value}"),
+            "kubernetes.io/os" => format!("node.platform.os{operator}{value}"),
+            "kubernetes.io/arch" => format!("node.platform.arch{operator}{value}"),
+            key if is_role(key) => format!("node.role{operator}manager"),
+            // Nodes without the label meet this as well, so nobody has to set it.
+            key if operator == "!=" => format!("node.labels.{}!={value}", short(key)),
+            _ => {
+                let label = self.label(who, key, value);
+                format!("node.labels.{label}{operator}{value}")
+            }
+        };
+        placement.constraints.push(constraint.into());
+    }
+
+    /// Returns the label's key without its domain, which constraints do not allow.
+    fn label(&mut self, who: &str, key: &str, value: &str) -> String {
+        let short = short(key);
+        let text = format!(
+            "asks nodes for the label {short}={value}: skep node update --label-add \
+             {short}={value} NODE"
+        );
+        self.remarks.say(who, text);
+        short.to_owned()
+    }
+}

@@ -1,0 +1,478 @@
+//! Mounts of containers: volumes, host paths, tmpfs, and files from ConfigMaps and Secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL, KUBE_DEFAULT_SPACE};
+use skep_proto::{Error, Result};
+use skep_compose::import::field_use::Field;
+use skep_compose::import::file::{self, File, Mount, Reference, Service, Text};
+use skep_compose::import::units;
+
+use super::claim::{self, Bindings, Owner};
+use super::data::{self, Kind};
+use super::pod::Common;
+use super::types::{Container, Item, PodSpec, Projection, Volume, VolumeMount};
+use super::{Import, word};
+
+/// Number of bytes of a mounted file that count as one byte of its workload. The service's spec has only
+/// the file's name, but the import may keep a copy of the file for each mount.
+const MOUNTED_PER_BYTE: usize = 32;
+
+/// Volumes of a pod, with statistics on how they are mounted.
+pub struct Volumes<'a> {
+    workload: &'a str,
+    /// Whether the workload has a pod on every node.
+    is_global: bool,
+    known: BTreeMap<&'a str, &'a Field<Volume>>,
+    /// Names of volume claim templates, which give each task a volume of its own.
+    claims: BTreeSet<&'a str>,
+    /// Number of mounts by volume and folder; an empty folder is the whole volume.
+    folders: BTreeMap<(&'a str, &'a str), usize>,
+    mounts: BTreeMap<&'a str, usize>,
+}
+
+impl<'a> Volumes<'a> {
+    /// Collects the volumes of a workload's pod and counts their mounts.
+    pub fn new(kind: &str, workload: &'a str, spec: &'a PodSpec, claims: &[&'a str]) -> Self {
+        let mut folders: BTreeMap<(&str, &str), usize> = BTreeMap::new();
+        let mut times: BTreeMap<&str, usize> = BTreeMap::new();
+        for container in spec.containers.iter().chain(&spec.init_containers) {
+            let mounts = &container.volume_mounts;
+            for mount in mounts {
+                *folders.entry((&*mount.name, folder(mount))).or_default() += 1;
+                *times.entry(&*mount.name).or_default() += 1;
+            }
+        }
+        Self {
+            workload,
+            is_global: kind == "DaemonSet",
+            known: spec.volumes.iter().map(|v| (&*v.name, v)).collect(),
+            claims: claims.iter().copied().collect(),
+            folders,
+            mounts: times,
+        }
+    }
+
+    /// Whether any container mounts the whole volume.
+    fn is_whole(&self, name: &str) -> bool {
+        self.folders.contains_key(&(name, ""))
+    }
+
+    /// Whether another mount has the same files as this one.
+    fn is_met(&self, mount: &VolumeMount) -> bool {
+        let times = match self.is_whole(&mount.name) {
+            true => self.mounts.get(&*mount.name),
+            false => self.folders.get(&(&*mount.name, folder(mount))),
+        };
+        times.is_some_and(|times| *times > 1)
+    }
+
+    /// Returns the pod's volumes that no container mounts.
+    pub fn idle(&self) -> impl Iterator<Item = (&'a str, &'a Field<Volume>)> {
+        let mounted: BTreeSet<&str> = self.folders.keys().map(|(name, _)| *name).collect();
+        let known = self.known.iter().map(|(name, volume)| (*name, *volume));
+        known.filter(move |(name, _)| !mounted.contains(name))
+    }
+}
+
+/// Returns the folder of a volume that is mounted; empty for the whole volume.
+fn folder(mount: &VolumeMount) -> &str {
+    mount.sub_path.trim_matches('/')
+}
+
+impl Import {
+    /// Converts all mounts of a container.
+    pub(super) fn mounts(
+        &mut self,
+        common: &Common<'_>,
+        of: &Container,
+        service: &mut Service,
+    ) -> Result<()> {
+        for mount in &of.volume_mounts {
+            let name = &*mount.name;
+            if common.volumes.claims.contains(name) {
+                let owner = Owner::Template {
+                    set: common.volumes.workload.to_owned(),
+                    name: name.to_owned(),
+                };
+                service.volumes.push(self.claim(common, &owner, mount)?);
+                continue;
+            }
+            match common.volumes.known.get(name) {
+                Some(volume) => self.mount(common, mount, volume, service)?,
+                None => {
+                    let text =
+                        format!("the mount of {name} is left out: the pod has no such volume");
+                    self.remarks.say(common.who, text);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the namespace of an object that names this one, and the volumes of its claims.
+    fn bindings(&mut self, given: &str) -> (String, &mut Bindings) {
+        let space = match (given, &self.space) {
+            ("", Some(space)) => space.as_str(),
+            ("", None) => KUBE_DEFAULT_SPACE,
+            (given, _) => given,
+        };
+        let bindings = self.claims.entry(space.to_owned());
+        let bindings = bindings.or_insert_with(|| Bindings::new(space));
+        (space.to_owned(), bindings)
+    }
+
+    /// Chooses the volumes of all StatefulSets, which workloads before them in the file may mount.
+    pub(super) fn bind_templates(&mut self, objects: &[Value]) {
+        for object in objects {
+            let templates = object.pointer("/spec/volumeClaimTemplates");
+            for template in templates.and_then(Value::as_array).into_iter().flatten() {
+                let owner = Owner::Template {
+                    set: word(object, "/metadata/name").to_owned(),
+                    name: word(template, "/metadata/name").to_owned(),
+                };
+                // A longer name is refused later, and would be copied for each template.
+                if units::check_given("", word(object, "/metadata/name")).is_ok() {
+                    let (_, bindings) = self.bindings(word(object, "/metadata/namespace"));
+                    bindings.bind(&owner, |_| true);
+                }
+            }
+        }
+    }
+
+    /// Returns the key in the file of the volume that `identity` describes.
+    fn volume_key(&mut self, wanted: &str, identity: String) -> String {
+        let key = self.volume_keys.entry(identity);
+        let key = key.or_insert_with(|| units::free_name(&self.file.volumes, wanted));
+        key.clone()
+    }
+
+    /// Mounts a claim, or a folder of it.
+    fn claim(&mut self, common: &Common<'_>, owner: &Owner, mount: &VolumeMount) -> Result<Mount> {
+        common.allowance.take(owner.name().len())?;
+        let (space, bindings) = self.bindings(&common.pod.metadata.namespace);
+        let source = bindings.bind(owner, |_| true).ok_or_else(|| {
+            let why = format!("its claims {}-N are those of other workloads", owner.name());
+            Error::invalid(common.who, why).hint("give its volumeClaimTemplates other names")
+        })?;
+        let is_of_pod = match owner {
+            Owner::Claim(name) => bindings.template_of(name).is_some(),
+            Owner::Template { .. } => true,
+        };
+        // The stack takes the place of the namespace, but only in names that it makes from keys.
+        let key = source.strip_prefix(&format!("{space}_"));
+        let (key, name) = match key.filter(|_| self.space.is_some() && !is_of_pod) {
+            Some(key) => (key.to_owned(), ""),
+            // With an underscore, which the key of no other claim has unless it has a dot too.
+            None => {
+                let wanted = format!("claim_{}", owner.name());
+                (self.volume_key(&wanted, source.clone()), source.as_str())
+            }
+        };
+        let volume = self.file.volumes.entry(key.clone());
+        let volume = volume.or_insert_with(|| file::Volume {
+            name: name.into(),
+            labels: for_group(common),
+            ..file::Volume::default()
+        });
+        if common.volumes.is_global {
+            let text = "its pods share no claim: each node has a volume of its own, unless another \
+                        workload mounts the claim too";
+            self.remarks.say(common.who, text);
+        } else {
+            volume
+                .labels
+                .insert(file::VOLUME_KIND.into(), "single".into());
+        }
+        let folder = claim::folder(&mount.sub_path);
+        let separate = match common.volumes.is_whole(&mount.name) {
+            true => "",
+            false => &folder,
+        };
+        // Earlier imports put no namespace before the volumes of a StatefulSet.
+        let (earlier, now) = match owner {
+            Owner::Claim(_) => (owner.earlier("STACK", separate), format!("STACK_{key}")),
+            Owner::Template { .. } => (owner.earlier(KUBE_DEFAULT_SPACE, separate), source),
+        };
+        if earlier != now {
+            let text = format!(
+                "earlier versions of this import used {earlier} instead: if that has data, keep it \
+                 in the file"
+            );
+            self.remarks.say(&format!("volume {key}"), text);
+        }
+        let mut made = mounted("volume", key.into(), mount);
+        made.volume.subpath = folder.into();
+        Ok(made)
+    }
+
+    fn mount(
+        &mut self,
+        common: &Common<'_>,
+        mount: &VolumeMount,
+        volume: &Field<Volume>,
+        service: &mut Service,
+    ) -> Result<()> {
+        let who = common.who;
+        // Each task has a volume of its own, which is removed with it. All containers may write there,
+        // whatever their users are.
+        let of_task = |key: &str| {
+            let access = (ACCESS_LABEL.to_owned(), "0777".into());
+            file::Volume {
+                name: format!("{key}-{{{{.Task.ID}}}}").into(),
+                labels: [(EPHEMERAL_LABEL.to_owned(), "true".into()), access].into(),
+                ..file::Volume::default()
+            }
+        };
+        let name = format!("{}-{}", common.volumes.workload, mount.name);
+        let made = if let Some(claim) = &volume.persistent_volume_claim {
+            let owner = Owner::Claim(claim.claim_name.to_string());
+            let mut made = self.claim(common, &owner, mount)?;
+            made.read_only |= *claim.read_only;
+            made
+        } else if let Some(nfs) = &volume.nfs {
+            common.allowance.take(nfs.server.len() + nfs.path.len())?;
+            let mode = if *nfs.read_only { "ro" } else { "rw" };
+            let path = below(&nfs.path, folder(mount));
+            let options = [
+                ("type", "nfs".into()),
+                ("o", format!("addr={},{mode}", nfs.server).into()),
+                ("device", format!(":{path}").into()),
+            ];
+            let volume = file::Volume {
+                driver: "local".into(),
+                driver_opts: options.map(|(k, v)| (k.to_owned(), v)).into(),
+                ..file::Volume::default()
+            };
+            // Another export is another volume, since the options of a volume cannot change.
+            let key = claim::hashed(&name, &["nfs", &nfs.server, &path, mode]);
+            self.file.volumes.entry(key.clone()).or_insert(volume);
+            mounted("volume", Text::from(key), mount)
+        } else if let Some(path) = &volume.host_path {
+            common.allowance.take(path.path.len())?;
+            let source = below(&path.path, folder(mount));
+            let mut made = mounted("bind", source.into(), mount);
+            made.bind.create_host_path = *path.kind == *"DirectoryOrCreate";
+            made.bind.propagation = match &*mount.mount_propagation {
+                "HostToContainer" => "rslave",
+                "Bidirectional" => "rshared",
+                _ => "",
+            }
+            .into();
+            made
+        } else if let Some(empty) = &volume.empty_dir {
+            let is_met = common.volumes.is_met(mount);
+            if *empty.medium == *"Memory" && !is_met {
+                let mut made = mounted("tmpfs", Text::default(), mount);
+                let size = units::quantity(&empty.size_limit);
+                made.tmpfs.size = size.map(units::bytes).unwrap_or_default();
+                made
+            } else {
+                if *empty.medium == *"Memory" {
+                    let text = format!("{} is on disk, since several mounts share it", mount.name);
+                    self.remarks.say(who, text);
+                }
+                // Unless the whole volume is mounted too, each folder is a volume.
+                let (own, subpath) = match common.volumes.is_whole(&mount.name) {
+                    true => ("", folder(mount)),
+                    false => (folder(mount), ""),
+                };
+                // With an underscore, like those of claims that set their name.
+                let identity = format!("{who}/{}/{own}", mount.name);
+                let key = self.volume_key(&format!("scratch_{name}-{own}"), identity);
+                // A write through Kubernetes' API may change one of the containers that share it and
+                // leave the others, so this name has to stay the same in all versions.
+                let volume = match is_met {
+                    true => of_task(&units::name(&format!("{name}-{own}"))),
+                    false => of_task(&key),
+                };
+                self.file.volumes.insert(key.clone(), volume);
+                let mut made = mounted("volume", Text::from(key), mount);
+                made.volume.subpath = subpath.into();
+                // It begins empty, also where the image has files.
+                made.volume.nocopy = true;
+                made
+            }
+        } else {
+            return self.files(common, mount, volume, service);
+        };
+        service.volumes.push(made);
+        Ok(())
+    }
+
+    /// Mounts ConfigMaps and Secrets, as one file per key.
+    fn files(
+        &mut self,
+        common: &Common<'_>,
+        mount: &VolumeMount,
+        volume: &Field<Volume>,
+        service: &mut Service,
+    ) -> Result<()> {
+        // Omits the volume from the report, because the remarks below cover it.
+        volume.settle();
+        // Files from ConfigMaps and Secrets are read-only in any case.
+        mount.read_only.settle();
+        let mut sources: Vec<(Kind, &Projection, Option<u32>)> = Vec::new();
+        sources.extend(volume.config_map.iter().map(|p| (Kind::Config, p, None)));
+        sources.extend(volume.secret.iter().map(|p| (Kind::Secret, p, None)));
+        if let Some(projected) = &volume.projected {
+            let mode = *projected.default_mode;
+            for source in &projected.sources {
+                sources.extend(source.config_map.iter().map(|p| (Kind::Config, p, mode)));
+                sources.extend(source.secret.iter().map(|p| (Kind::Secret, p, mode)));
+            }
+        }
+        if sources.is_empty() {
+            let text = format!(
+                "the volume {} is left out: volumes, paths, memory, configs and secrets can be \
+                 mounted",
+                mount.name
+            );
+            self.remarks.say(common.who, text);
+        }
+        common.allowance.take(sources.len())?;
+        for (kind, projection, mode) in sources {
+            self.project(common, mount, kind, projection, mode, service)?;
+        }
+        Ok(())
+    }
+
+    fn project(
+        &mut self,
+        common: &Common<'_>,
+        mount: &VolumeMount,
+        kind: Kind,
+        of: &Projection,
+        mode: Option<u32>,
+        service: &mut Service,
+    ) -> Result<()> {
+        let who = common.who;
+        let name = if of.secret_name.is_empty() {
+            &of.name
+        } else {
+            &of.secret_name
+        };
+        let Some(contents) = self.shelf.get(kind, name) else {
+            if !*of.optional {
+                let text = format!(
+                    "{} {name} is not in the file: its files at {} are missing",
+                    kind.word(),
+                    mount.mount_path
+                );
+                self.remarks.say(who, text);
+            }
+            return Ok(());
+        };
+        let count = match of.items.is_empty() {
+            true => contents.len(),
+            false => of.items.len(),
+        };
+        common.allowance.take(count)?;
+        let whole = |key: &String| Item {
+            key: key.clone().into(),
+            path: key.clone().into(),
+            ..Item::default()
+        };
+        let items: Vec<Item> = match of.items.is_empty() {
+            true => contents.keys().map(whole).collect(),
+            false => of.items.clone(),
+        };
+        if mount.sub_path.is_empty() {
+            let text = "files of configs and secrets are laid into folders of the image: what the \
+                        image has there stays";
+            self.remarks.say(who, text);
+        }
+        for item in items {
+            let Some(target) = target(mount, &item.path) else {
+                continue;
+            };
+            let Some(data) = contents.get(&*item.key) else {
+                let text = format!("{} {name} has no {}", kind.word(), item.key);
+                self.remarks.say(who, text);
+                continue;
+            };
+            let length = target.len() + data.len() / MOUNTED_PER_BYTE;
+            common.allowance.take(length)?;
+            let source = self.keep(kind, name, &item.key, data);
+            let bits = item.mode.or(*of.default_mode).or(mode);
+            let reference = Reference {
+                source,
+                target: target.into(),
+                mode: bits.map_or_else(String::new, |m| format!("{:04o}", m & 0o7777)),
+                ..Reference::default()
+            };
+            match kind {
+                Kind::Config => service.configs.push(reference),
+                Kind::Secret => service.secrets.push(reference),
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a config or secret to the stack file, and returns its key there.
+    fn keep(&mut self, kind: Kind, object: &str, key: &str, data: &[u8]) -> String {
+        let (contents, word) = match kind {
+            Kind::Config => (&mut self.file.configs, "config"),
+            Kind::Secret => (&mut self.file.secrets, "secret"),
+        };
+        let text = std::str::from_utf8(data).ok();
+        let stored = text.map(|text| if text.is_empty() { "\n" } else { text });
+        let unique = data::unique_name(self.space.as_deref().unwrap_or_default(), object, key);
+        // Operators create the files that are no text themselves, by their plain names.
+        let name = match (unique.filter(|_| self.is_partial), stored) {
+            (Some(name), Some(stored)) => {
+                let content = file::Content {
+                    content: stored.into(),
+                    external: false,
+                };
+                contents.insert(name.clone(), content);
+                name
+            }
+            _ => File::keep(contents, &format!("{object}-{key}"), stored),
+        };
+        let remark = match text {
+            Some("") => "holds an empty line, for it cannot hold nothing".to_owned(),
+            Some(_) => return name,
+            None => format!("is no text: make it by skep {word} create {name} FILE"),
+        };
+        self.remarks.say(&format!("{word} {name}"), remark);
+        name
+    }
+}
+
+/// Returns the labels that let the pod's group write to a volume that lasts; none without a group.
+fn for_group(common: &Common<'_>) -> BTreeMap<String, Text> {
+    let group = *common.pod.spec.security_context.fs_group;
+    let label = group.map(|group| (ACCESS_LABEL.to_owned(), format!("2775:{group}").into()));
+    label.into_iter().collect()
+}
+
+/// Joins a path and a folder.
+fn below(path: &str, folder: &str) -> String {
+    match folder {
+        "" => path.to_owned(),
+        folder => format!("{}/{folder}", path.trim_end_matches('/')),
+    }
+}
+
+/// Returns a file's path in the container; `None` if the mount's `subPath` excludes it.
+fn target(mount: &VolumeMount, path: &str) -> Option<String> {
+    let at = mount.mount_path.trim_end_matches('/');
+    let below = match mount.sub_path.trim_matches('/') {
+        "" => path,
+        sub if sub == path => return Some(at.to_owned()),
+        sub => path.strip_prefix(sub)?.strip_prefix('/')?,
+    };
+    Some(format!("{at}/{below}"))
+}
+
+fn mounted(kind: &str, source: Text, mount: &VolumeMount) -> Mount {
+    Mount {
+        r#type: kind.to_owned(),
+        source,
+        target: (&mount.mount_path).into(),
+        read_only: *mount.read_only,
+        ..Mount::default()
+    }
+}

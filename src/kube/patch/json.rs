@@ -1,0 +1,301 @@
+//! JSON patches (RFC 6902): lists of operations on paths.
+
+use serde_json::Value;
+
+use super::Refused;
+use crate::DEPTH_MAX;
+use crate::is_within;
+
+/// Maximum operations of a patch.
+pub(super) const OPERATIONS_MAX: usize = 1_000;
+/// Maximum size of all values that a patch copies and moves, in bytes of JSON. Without a limit, copies
+/// of copies would double the document with each operation.
+const CARRIED_BYTES_MAX: usize = 3 << 20;
+/// Maximum items that a patch shifts in their lists, by inserting or removing one before them. Enough for
+/// the maximum operations at the front of a list of 10,000.
+const SHIFTED_MAX: usize = 10_000_000;
+
+/// How much of its limits a patch has used.
+#[derive(Debug, Default)]
+struct Used {
+    carried_bytes: usize,
+    shifted: usize,
+}
+
+impl Used {
+    fn carry(&mut self, value: &Value) -> Result<(), Refused> {
+        self.carried_bytes += value.to_string().len();
+        if self.carried_bytes > CARRIED_BYTES_MAX {
+            return Err(Refused(format!(
+                "the patch copies and moves more than {} MiB: divide it into several",
+                CARRIED_BYTES_MAX >> 20
+            )));
+        }
+        Ok(())
+    }
+
+    fn shift(&mut self, path: &str, items: usize) -> Result<(), Refused> {
+        self.shifted += items;
+        if self.shifted > SHIFTED_MAX {
+            return Err(Refused(format!(
+                "{path}: the patch inserts or removes too many items of long lists; replace a whole \
+                 list instead"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Applies the operations in order. If one fails, `target` is unspecified.
+pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
+    let Value::Array(operations) = patch else {
+        return Err(Refused("a JSON patch is a list of operations".to_owned()));
+    };
+    if operations.len() > OPERATIONS_MAX {
+        return Err(Refused(format!(
+            "the patch has {} operations; at most {OPERATIONS_MAX} are allowed",
+            operations.len()
+        )));
+    }
+    let mut used = Used::default();
+    for operation in operations {
+        let text = |name: &str| operation.get(name).and_then(Value::as_str);
+        let need = |name: &str| {
+            text(name).ok_or_else(|| Refused(format!("an operation of the patch has no {name}")))
+        };
+        let path = need("path")?;
+        let value = || {
+            let value = operation.get("value").cloned();
+            value.ok_or_else(|| Refused(format!("{path}: the operation has no value")))
+        };
+        match need("op")? {
+            "add" => add(target, path, value()?, &mut used)?,
+            "remove" => drop(remove(target, path, &mut used)?),
+            "replace" => {
+                let value = value()?;
+                check_depth(path, &value)?;
+                *find(target, path)? = value;
+            }
+            "test" => {
+                if *find(target, path)? != value()? {
+                    return Err(Refused(format!("{path}: the value is not the tested one")));
+                }
+            }
+            "move" => {
+                let from = need("from")?;
+                if path.starts_with(&format!("{from}/")) {
+                    return Err(Refused(format!("{from} cannot be moved into itself")));
+                }
+                let moved = remove(target, from, &mut used)?;
+                used.carry(&moved)?;
+                add(target, path, moved, &mut used)?;
+            }
+            "copy" => {
+                let value = find(target, need("from")?)?.clone();
+                used.carry(&value)?;
+                add(target, path, value, &mut used)?;
+            }
+            other => {
+                return Err(Refused(format!(
+                    "{other:?} is no operation of a JSON patch"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn nothing(path: &str) -> Refused {
+    Refused(format!("{path}: there is nothing at this path"))
+}
+
+fn find<'a>(target: &'a mut Value, path: &str) -> Result<&'a mut Value, Refused> {
+    target.pointer_mut(path).ok_or_else(|| nothing(path))
+}
+
+/// Refuses a value that would make the document too deep: functions on it recurse, and copies into
+/// copies would double its depth with each operation.
+fn check_depth(path: &str, value: &Value) -> Result<(), Refused> {
+    match DEPTH_MAX.checked_sub(path.matches('/').count()) {
+        Some(levels) if is_within(value, levels) => Ok(()),
+        _ => Err(Refused(format!(
+            "{path}: the value would be nested deeper than {DEPTH_MAX} levels"
+        ))),
+    }
+}
+
+/// Splits a path into the parent and the decoded last part.
+fn split<'a>(
+    target: &'a mut Value,
+    path: &str,
+) -> Result<Option<(&'a mut Value, String)>, Refused> {
+    if path.is_empty() {
+        return Ok(None);
+    }
+    let (parent, last) = path.rsplit_once('/').ok_or_else(|| nothing(path))?;
+    let last = last.replace("~1", "/").replace("~0", "~");
+    Ok(Some((find(target, parent)?, last)))
+}
+
+fn add(target: &mut Value, path: &str, value: Value, used: &mut Used) -> Result<(), Refused> {
+    check_depth(path, &value)?;
+    match split(target, path)? {
+        None => *target = value,
+        Some((Value::Object(fields), last)) => drop(fields.insert(last, value)),
+        Some((Value::Array(items), last)) => {
+            let at = match last.as_str() {
+                "-" => items.len(),
+                number => number.parse().map_err(|_| nothing(path))?,
+            };
+            let behind = items.len().checked_sub(at);
+            used.shift(path, behind.ok_or_else(|| nothing(path))?)?;
+            items.insert(at, value);
+        }
+        Some(_) => return Err(nothing(path)),
+    }
+    Ok(())
+}
+
+fn remove(target: &mut Value, path: &str, used: &mut Used) -> Result<Value, Refused> {
+    match split(target, path)? {
+        None => Ok(target.take()),
+        Some((Value::Object(fields), last)) => fields.remove(&last).ok_or_else(|| nothing(path)),
+        Some((Value::Array(items), last)) => match last.parse() {
+            Ok(at) if at < items.len() => {
+                used.shift(path, items.len() - at)?;
+                Ok(items.remove(at))
+            }
+            _ => Err(nothing(path)),
+        },
+        Some(_) => Err(nothing(path)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    fn patched(patch: &Value) -> Result<Value, Refused> {
+        let mut target = json!({"a": [1, 2], "b/c": {"d": 1}});
+        json_patch(&mut target, patch)?;
+        Ok(target)
+    }
+
+    #[test]
+    fn operations_are_applied_in_order() {
+        let patch = json!([
+            {"op": "add", "path": "/a/1", "value": 5},
+            {"op": "add", "path": "/a/-", "value": 6},
+            {"op": "remove", "path": "/a/0"},
+            {"op": "copy", "from": "/b~1c", "path": "/e"},
+            {"op": "move", "from": "/b~1c/d", "path": "/f"},
+            {"op": "replace", "path": "/e/d", "value": null},
+            {"op": "test", "path": "/f", "value": 1},
+        ]);
+        let wanted = json!({"a": [5, 2, 6], "b/c": {}, "e": {"d": null}, "f": 1});
+        assert_eq!(patched(&patch), Ok(wanted));
+    }
+
+    #[test]
+    fn an_operation_that_fails_is_told() {
+        for (operation, words) in [
+            (
+                json!({"op": "remove", "path": "/x"}),
+                "nothing at this path",
+            ),
+            (
+                json!({"op": "add", "path": "/a/9", "value": 1}),
+                "nothing at this path",
+            ),
+            (
+                json!({"op": "test", "path": "/a/0", "value": 2}),
+                "not the tested one",
+            ),
+            (
+                json!({"op": "move", "from": "/b~1c", "path": "/b~1c/x"}),
+                "into itself",
+            ),
+            (json!({"op": "add", "path": "/a"}), "no value"),
+            (json!({"op": "sing", "path": "/a"}), "no operation"),
+            (json!({"path": "/a"}), "no op"),
+        ] {
+            let said = patched(&json!([operation])).unwrap_err().0;
+            assert!(said.contains(words), "{said}");
+        }
+        assert!(patched(&json!({})).is_err());
+    }
+
+    #[test]
+    fn copies_of_copies_are_limited() {
+        let double = |at| json!({"op": "copy", "from": "", "path": format!("/{at}")});
+        let patch = Value::Array((0..60).map(double).collect());
+        assert!(patched(&patch).unwrap_err().0.contains("more than 3 MiB"));
+    }
+
+    #[test]
+    fn copies_into_copies_are_no_deeper_than_any_document() {
+        // Each puts a copy of the value at `/` into its deepest object.
+        let double = |step: u32| {
+            let path = "/".repeat(2_usize.pow(step) + 1);
+            json!({"op": "copy", "from": "/", "path": path})
+        };
+        let patch = |copies| {
+            let first = json!({"op": "add", "path": "/", "value": {}});
+            Value::Array(
+                std::iter::once(first)
+                    .chain((0..copies).map(double))
+                    .collect(),
+            )
+        };
+        let deep = patched(&patch(6)).unwrap();
+        assert!(is_within(&deep, 65) && !is_within(&deep, 64));
+        assert!(patched(&patch(7)).unwrap_err().0.contains("nested deeper"));
+    }
+
+    #[test]
+    fn no_operation_makes_a_document_too_deep() {
+        let nested = |levels| (0..levels).fold(json!(1), |inner, _| json!([inner]));
+        let add = |levels| json!({"op": "add", "path": "/x", "value": nested(levels)});
+        assert!(patched(&json!([add(DEPTH_MAX - 1)])).is_ok());
+        for last in [
+            add(DEPTH_MAX),
+            json!({"op": "replace", "path": "/a", "value": nested(DEPTH_MAX)}),
+            json!({"op": "copy", "from": "/x", "path": "/a/0"}),
+            json!({"op": "move", "from": "/x", "path": "/b~1c/d"}),
+        ] {
+            let refused = patched(&json!([add(DEPTH_MAX - 1), last])).unwrap_err();
+            assert!(refused.0.contains("nested deeper"), "{last}: {refused}");
+        }
+    }
+
+    #[test]
+    fn changes_at_the_front_of_long_lists_are_limited() {
+        let mut list = json!([1, 2, 3]);
+        let mut used = Used {
+            shifted: SHIFTED_MAX - 3,
+            ..Used::default()
+        };
+        add(&mut list, "/0", json!(0), &mut used).unwrap();
+        let refused = add(&mut list, "/0", json!(0), &mut used).unwrap_err();
+        assert!(refused.0.contains("long lists"), "{refused}");
+        used.shifted = SHIFTED_MAX;
+        assert!(remove(&mut list, "/0", &mut used).is_err());
+        used.shifted = SHIFTED_MAX;
+        add(&mut list, "/-", json!(4), &mut used).unwrap();
+        assert_eq!(list, json!([0, 1, 2, 3, 4]));
+    }
+
+    proptest! {
+        #[test]
+        fn any_operation_is_applied_or_refused(
+            op in prop::sample::select(vec!["add", "remove", "replace", "move", "copy", "test"]),
+            path in "(/[ab~01c-]{0,3}){0,3}",
+            from in "(/[ab~01c-]{0,3}){0,3}",
+        ) {
+            let _ = patched(&json!([{"op": op, "path": path, "from": from, "value": 1}]));
+        }
+    }
+}

@@ -1,0 +1,429 @@
+//! Selectors of lists and watches: by labels, and by fields.
+
+use std::fmt::{self, Write};
+
+use serde_json::Value;
+
+use crate::schema::{self, Shape, Type};
+use crate::at;
+use crate::text;
+
+/// Maximum conditions of a selector, with the values of their sets: each object is compared with all of
+/// them. Clients send few, and scripts some hundred names at once.
+pub const PARTS_MAX: usize = 1_000;
+
+/// Maximum size of an object's selector, in bytes: it is compared with all workloads of a namespace, again
+/// and again.
+const BYTES_MAX: usize = 64 << 10;
+
+/// Refuses a selector with too many parts. Commas separate both conditions and values.
+fn check_length(selector: &str) -> Result<(), String> {
+    match selector.split(',').count() {
+        0..=PARTS_MAX => Ok(()),
+        parts => Err(format!(
+            "the selector has {parts} conditions and values, and at most {PARTS_MAX} are allowed: \
+             select in several requests"
+        )),
+    }
+}
+
+/// Checks the size of an object's selector: a `LabelSelector`, or the labels that a Service asks for.
+pub fn check_size(selector: &Value) -> Result<(), String> {
+    let (parts, bytes) = size(selector);
+    if parts > PARTS_MAX {
+        return Err(format!(
+            "has {parts} conditions and values; at most {PARTS_MAX} are allowed"
+        ));
+    }
+    if bytes > BYTES_MAX {
+        return Err(format!(
+            "has {bytes} bytes; at most {BYTES_MAX} are allowed"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns how many scalars are in a value, and the size of its texts and keys, bytes.
+fn size(value: &Value) -> (usize, usize) {
+    let sum = |(a, b): (usize, usize), (c, d): (usize, usize)| (a + c, b + d);
+    match value {
+        Value::Object(fields) => {
+            let fields = fields.iter();
+            let sizes = fields.map(|(key, value)| sum(size(value), (0, key.len())));
+            sizes.fold((0, 0), sum)
+        }
+        Value::Array(items) => items.iter().map(size).fold((0, 0), sum),
+        Value::String(text) => (1, text.len()),
+        _ => (1, 0),
+    }
+}
+
+/// Condition on one label.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Term {
+    key: String,
+    /// Allowed values, or forbidden ones if `is_not`; `None`: any value, so that the label exists.
+    values: Option<Vec<String>>,
+    is_not: bool,
+}
+
+/// Conditions on labels, all of which have to hold.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Labels(Vec<Term>);
+
+impl<'a> FromIterator<(&'a str, &'a str)> for Labels {
+    /// Asks for each of these labels, with its value.
+    fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(labels: I) -> Self {
+        let terms = labels.into_iter().map(|(key, value)| Term {
+            key: key.to_owned(),
+            values: Some(vec![value.to_owned()]),
+            is_not: false,
+        });
+        Self(terms.collect())
+    }
+}
+
+impl Labels {
+    /// Parses a selector such as `app=web,tier in (a,b),!old`. An error tells what is wrong.
+    pub fn parse(selector: &str) -> Result<Self, String> {
+        check_length(selector)?;
+        let mut terms = Vec::new();
+        let mut rest = selector.trim();
+        while !rest.is_empty() {
+            // A comma within parentheses belongs to a set of values.
+            let mut depth = 0_i32;
+            let end = rest.find(|c| {
+                depth += i32::from(c == '(') - i32::from(c == ')');
+                c == ',' && depth == 0
+            });
+            let (one, next) = rest.split_at(end.unwrap_or(rest.len()));
+            terms.push(term(one.trim())?);
+            rest = next.strip_prefix(',').unwrap_or(next).trim_start();
+        }
+        Ok(Self(terms))
+    }
+
+    /// Reads a `LabelSelector` of an object (`matchLabels` and `matchExpressions`).
+    pub fn of(selector: &Value) -> Self {
+        let Self(equal) = Self::of_service(selector.get("matchLabels"));
+        let sets = selector.get("matchExpressions").and_then(Value::as_array);
+        let sets = sets.into_iter().flatten().map(|set| {
+            let operator = text(set, "/operator");
+            let values = set.get("values").and_then(Value::as_array);
+            let values = values.into_iter().flatten().filter_map(Value::as_str);
+            Term {
+                key: text(set, "/key").to_owned(),
+                values: matches!(operator, "In" | "NotIn")
+                    .then(|| values.map(str::to_owned).collect()),
+                is_not: matches!(operator, "NotIn" | "DoesNotExist"),
+            }
+        });
+        Self(equal.into_iter().chain(sets).collect())
+    }
+
+    /// Reads the selector of a Service: the labels that its pods have.
+    pub fn of_service(selector: Option<&Value>) -> Self {
+        let labels = selector.and_then(Value::as_object).into_iter().flatten();
+        let labels = labels.map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default()));
+        labels.collect()
+    }
+
+    /// Returns the labels that everything selected has: each key with its possible values, or `None` if
+    /// any will do.
+    pub fn asked(&self) -> impl Iterator<Item = (&str, Option<&[String]>)> {
+        let asked = self.0.iter().filter(|term| !term.is_not);
+        asked.map(|term| (term.key.as_str(), term.values.as_deref()))
+    }
+
+    /// Whether there is no condition.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether an object's labels (`None` or null: it has none) fulfil the conditions.
+    pub fn fit(&self, labels: Option<&Value>) -> bool {
+        self.0.iter().all(|term| {
+            let value = labels
+                .and_then(|l| l.get(&term.key))
+                .and_then(Value::as_str);
+            let is_in = match (&term.values, value) {
+                (Some(values), Some(value)) => values.iter().any(|other| other == value),
+                (None, value) => value.is_some(),
+                (Some(_), None) => false,
+            };
+            is_in != term.is_not
+        })
+    }
+}
+
+fn term(text: &str) -> Result<Term, String> {
+    let made = |key: &str, values: Option<Vec<&str>>, is_not| {
+        let key = key.trim();
+        let is_key = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
+        if key.is_empty() || !key.chars().all(is_key) {
+            return Err(format!("unable to parse requirement: {text:?}"));
+        }
+        // Parentheses are for sets, of which one would swallow the conditions after it.
+        let has_set = |value: &&str| value.contains(['(', ')']);
+        if values.iter().flatten().any(has_set) {
+            return Err(format!("unable to parse requirement: {text:?}"));
+        }
+        let values = values.map(|all| all.into_iter().map(|v| v.trim().to_owned()).collect());
+        Ok(Term {
+            key: key.to_owned(),
+            values,
+            is_not,
+        })
+    };
+    if let Some(set) = text.strip_suffix(')') {
+        let set = set.split_once('(').and_then(|(head, values)| {
+            let (key, operator) = head.trim().rsplit_once(char::is_whitespace)?;
+            Some((key, operator, Some(values.split(',').collect())))
+        });
+        return match set {
+            Some((key, "in", values)) => made(key, values, false),
+            Some((key, "notin", values)) => made(key, values, true),
+            _ => Err(format!("unable to parse requirement: {text:?}")),
+        };
+    }
+    if let Some((key, value)) = text.split_once("!=") {
+        return made(key, Some(vec![value]), true);
+    }
+    if let Some((key, value)) = text.split_once('=') {
+        return made(
+            key,
+            Some(vec![value.strip_prefix('=').unwrap_or(value)]),
+            false,
+        );
+    }
+    match text.strip_prefix('!') {
+        Some(key) => made(key, None, true),
+        None => made(text, None, false),
+    }
+}
+
+/// Condition on one field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Condition {
+    path: String,
+    /// The path as a JSON pointer.
+    pointer: String,
+    value: String,
+    /// Whether the field must not have the value.
+    is_not: bool,
+}
+
+/// Conditions on fields, all of which have to hold.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Fields(Vec<Condition>);
+
+impl Fields {
+    /// Parses a selector such as `metadata.name=web,status.phase!=Failed`.
+    pub fn parse(selector: &str) -> Result<Self, String> {
+        check_length(selector)?;
+        let parts = selector.split(',').filter(|part| !part.trim().is_empty());
+        let conditions = parts.map(|part| {
+            let (path, value, is_not) = match part.split_once("!=") {
+                Some((path, value)) => (path, value, true),
+                None => {
+                    let (path, value) = part
+                        .split_once('=')
+                        .ok_or_else(|| format!("invalid field selector: {part:?}"))?;
+                    (path, value.strip_prefix('=').unwrap_or(value), false)
+                }
+            };
+            let path = path.trim();
+            Ok(Condition {
+                path: path.to_owned(),
+                pointer: format!("/{}", path.replace('.', "/")),
+                value: value.trim().to_owned(),
+                is_not,
+            })
+        });
+        Ok(Self(conditions.collect::<Result<_, String>>()?))
+    }
+
+    /// Returns the value that a field must have, if there is such a condition.
+    pub fn wanted(&self, path: &str) -> Option<&str> {
+        let found = self.0.iter().find(|one| one.path == path && !one.is_not);
+        found.map(|one| one.value.as_str())
+    }
+
+    /// Returns the first field that objects of the schema's `message` do not have. A condition on it
+    /// would silently select nothing.
+    pub fn unknown(&self, message: &str) -> Option<&str> {
+        let mut paths = self.0.iter().map(|one| one.path.as_str());
+        paths.find(|path| !schema::fields(message).is_empty() && !is_known(message, path))
+    }
+
+    /// Whether the object fulfils the conditions; an absent field is an empty text.
+    pub fn fit(&self, object: &Value) -> bool {
+        self.0.iter().all(|one| {
+            let is_equal = match at(object, &one.pointer) {
+                Some(Value::String(text)) => *text == one.value,
+                Some(Value::Null) | None => one.value.is_empty(),
+                Some(other) => is_printed_as(other, &one.value),
+            };
+            is_equal != one.is_not
+        })
+    }
+}
+
+/// Text that something is expected to be printed as. Printing ends at the first difference, because a
+/// selector may name a field with a large object.
+struct Expected<'a>(&'a str);
+
+impl Write for Expected<'_> {
+    fn write_str(&mut self, printed: &str) -> fmt::Result {
+        self.0 = self.0.strip_prefix(printed).ok_or(fmt::Error)?;
+        Ok(())
+    }
+}
+
+fn is_printed_as(value: &Value, text: &str) -> bool {
+    let mut rest = Expected(text);
+    write!(rest, "{value}").is_ok() && rest.0.is_empty()
+}
+
+fn is_known(message: &str, path: &str) -> bool {
+    let (name, rest) = match path.split_once('.') {
+        Some((name, rest)) => (name, Some(rest)),
+        None => (path, None),
+    };
+    let field = schema::field(message, name);
+    match (field.map(|field| (field.of, field.shape)), rest) {
+        (None, None) => ["apiVersion", "kind"].contains(&name),
+        (Some((Type::Message(inner), Shape::One)), Some(rest)) => is_known(inner, rest),
+        // The schema does not tell what is in a status, and a map may have any key.
+        (Some((Type::Any, _) | (_, Shape::Map)), _) | (Some(_), None) => true,
+        (_, Some(_)) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn labels_are_selected_by_equality_sets_and_existence() {
+        let labels = json!({"app": "web", "tier": "a", "x.io/y": ""});
+        for (selector, fits) in [
+            ("", true),
+            ("app=web", true),
+            ("app == web , tier in (a, b)", true),
+            ("tier notin (a,b)", false),
+            ("app!=web", false),
+            ("other!=web", true),
+            ("x.io/y,!old", true),
+            ("!app", false),
+            ("x.io/y=", true),
+        ] {
+            let parsed = Labels::parse(selector).unwrap();
+            assert_eq!(parsed.fit(Some(&labels)), fits, "{selector}");
+        }
+        for bad in [
+            "=a",
+            "a b",
+            "a inn (b)",
+            "a in b)",
+            "a in )",
+            "a=(",
+            "a=b)",
+            "a in ((b)",
+        ] {
+            assert!(Labels::parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn an_objects_selector_is_read() {
+        let selector = Labels::of(&json!({
+            "matchLabels": {"app": "web"},
+            "matchExpressions": [
+                {"key": "tier", "operator": "In", "values": ["a"]},
+                {"key": "old", "operator": "DoesNotExist"},
+            ],
+        }));
+        assert!(selector.fit(Some(&json!({"app": "web", "tier": "a"}))));
+        assert!(!selector.fit(Some(&json!({"app": "web", "tier": "a", "old": ""}))));
+        assert!(!selector.fit(None));
+    }
+
+    #[test]
+    fn fields_are_selected_by_their_path() {
+        let pod = json!({"metadata": {"name": "a"}, "spec": {"nodeName": "n", "on": true}});
+        let fits = |selector: &str| Fields::parse(selector).unwrap().fit(&pod);
+        assert!(fits(
+            "metadata.name=a,spec.nodeName==n,status.phase!=Failed,spec.on=true"
+        ));
+        assert!(!fits("spec.nodeName!=n") && !fits("metadata.name=b"));
+        assert!(Fields::parse("metadata.name").is_err());
+        let selector = Fields::parse("metadata.name=a").unwrap();
+        assert_eq!(selector.wanted("metadata.name"), Some("a"));
+
+        let unknown = |selector: &str| {
+            let fields = Fields::parse(selector).unwrap();
+            fields.unknown("Pod").map(str::to_owned)
+        };
+        let known = "metadata.name=a,metadata.labels.app=b,spec.nodeName=n,status.phase!=Failed";
+        assert_eq!(unknown(known), None);
+        assert_eq!(unknown("spec.nodename=n"), Some("spec.nodename".to_owned()));
+        assert_eq!(
+            unknown("spec.nodeName.x=n").as_deref(),
+            Some("spec.nodeName.x")
+        );
+    }
+
+    #[test]
+    fn fields_that_are_no_texts_are_compared_as_they_are_printed() {
+        let object = json!({"count": 12, "on": false, "list": ["a"], "none": null});
+        for (selector, fits) in [
+            ("count=12", true),
+            ("count=1", false),
+            ("count=123", false),
+            ("on!=false", false),
+            ("list=[\"a\"]", true),
+            ("list=[", false),
+            ("none=,other=", true),
+            ("none=null", false),
+        ] {
+            let parsed = Fields::parse(selector).unwrap();
+            assert_eq!(parsed.fit(&object), fits, "{selector}");
+        }
+    }
+
+    #[test]
+    fn a_selector_has_a_maximum_of_conditions_and_values() {
+        let set = |values| format!("app in ({})", vec!["a"; values].join(","));
+        assert!(Labels::parse(&set(PARTS_MAX)).is_ok());
+        assert!(Labels::parse(&set(PARTS_MAX + 1)).is_err());
+        let refused = Labels::parse(&vec!["app"; PARTS_MAX + 1].join(",")).unwrap_err();
+        assert!(refused.contains("1001 conditions"), "{refused}");
+        let fields = |conditions| Fields::parse(&vec!["a=b"; conditions].join(","));
+        assert!(fields(PARTS_MAX).is_ok() && fields(PARTS_MAX + 1).is_err());
+    }
+
+    #[test]
+    fn an_objects_selector_has_a_maximum_size() {
+        let values = |count| {
+            let set = json!({"key": "app", "operator": "In", "values": vec!["a"; count]});
+            json!({"matchExpressions": [set]})
+        };
+        assert_eq!(check_size(&values(PARTS_MAX - 2)), Ok(()));
+        assert!(check_size(&values(PARTS_MAX - 1)).is_err());
+        let long = |bytes| json!({"app": "a".repeat(bytes - 3)});
+        assert_eq!(check_size(&long(BYTES_MAX)), Ok(()));
+        assert!(check_size(&long(BYTES_MAX + 1)).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn any_selector_is_read_or_refused(text in "[a(),!=in ü]{0,24}") {
+            let _ = Labels::parse(&text).map(|s| s.fit(None));
+            let _ = Fields::parse(&text).map(|s| s.fit(&json!({})));
+        }
+    }
+}

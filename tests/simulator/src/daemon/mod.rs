@@ -1,0 +1,341 @@
+//! The process of a node. It assembles a manager and a worker, and follows the node's role, as
+//! `src/daemon` does on a real host.
+
+mod backups;
+mod contexts;
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use skep_manager::identity::{FoundOptions, found};
+use skep_manager::keys::{self, Found, ManagerKeys};
+use skep_manager::manager::{Config, Manager};
+use skep_proto::transport::{Credentials, DEFAULT_PORT};
+use skep_proto::v1::{
+    Availability, GenericResource, ManagerPeer, ManagerStatus, Notice, Role, WriteRequest, notice,
+};
+use skep_proto::{Error, Result};
+use skep_worker::identity::{CertificateFiles, Keeper, Managers, Renewer, join};
+use skep_worker::{Heartbeats, Worker, WorkerConfig, without_engine};
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::board::Shared;
+use crate::engine::{Engine, registry};
+use crate::system::network::ip;
+use crate::{lock, story};
+
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const ROLE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Content of a daemon's `node.json`, and its manager for the checkers.
+#[derive(Debug, Default, Clone)]
+pub struct Node {
+    /// Role with which the host joins.
+    pub joins_as: Role,
+    /// Empty until the host has joined.
+    pub id: String,
+    pub raft_id: Option<u64>,
+    pub is_member: bool,
+    /// Address at which the others were told to reach its manager, if not the usual one.
+    pub moved_to: Option<String>,
+    /// Addresses of the managers when the host joined.
+    pub seeds: Vec<String>,
+    pub manager: Weak<Manager>,
+}
+
+pub struct Daemon {
+    pub host: usize,
+    pub folder: PathBuf,
+    pub node: Arc<Mutex<Node>>,
+    pub engine: Engine,
+    pub board: Shared,
+}
+
+/// A node that has started.
+struct Active {
+    credentials: Credentials,
+    managers: watch::Receiver<Vec<ManagerPeer>>,
+    manager: Option<Arc<Manager>>,
+}
+
+pub fn cluster_addr(host: usize) -> SocketAddr {
+    SocketAddr::new(ip(host), DEFAULT_PORT)
+}
+
+fn deadline() -> Instant {
+    Instant::now() + JOIN_TIMEOUT
+}
+
+impl Daemon {
+    pub async fn run(self, terminate: CancellationToken) {
+        while let Err(error) = self.run_node(&terminate).await {
+            tracing::warn!(%error, "this node cannot start");
+            let pause = terminate.run_until_cancelled(sleep(RETRY_PAUSE));
+            if pause.await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn run_node(&self, terminate: &CancellationToken) -> Result<()> {
+        let keeper = Keeper::new(self.folder.clone());
+        let mut founding = None;
+        if lock(&self.node).id.is_empty() {
+            founding = self.enter(&keeper).await?;
+        }
+        let files = keeper.load(&[])?;
+        let files = files.ok_or_else(|| Error::internal("the certificates are gone"))?;
+        let credentials = files.credentials()?;
+        let manager = match founding {
+            Some(request) => Some(self.found(&credentials, request).await?),
+            None => None,
+        };
+        let (seeds, name) = (lock(&self.node).seeds.clone(), story::host_name(self.host));
+        let folder = self.folder.join("worker");
+        let mut config = WorkerConfig::new(folder, name, "", credentials.clone(), seeds.clone());
+        config.heartbeats = Heartbeats::SharedRuntime;
+        if self.host.is_multiple_of(2) {
+            config.generic = vec![GenericResource {
+                kind: "GPU".to_owned(),
+                count: 0,
+                names: ["a", "b", "c"].map(str::to_owned).into(),
+            }];
+        }
+        let (engine, description) = (Arc::new(self.engine.clone()), self.engine.description());
+        let worker = Worker::start_described(config, engine, description).await?;
+        registry::serve(self.host, credentials.clone(), self.board.clone())?;
+        let managers = Managers {
+            listed: worker.managers(),
+            given: seeds,
+        };
+        let renewer = Renewer::start(credentials.clone(), keeper, managers, terminate.clone());
+        let mut active = Active {
+            credentials,
+            managers: worker.managers(),
+            manager,
+        };
+        tokio::select! {
+            () = terminate.cancelled() => {}
+            () = self.follow_role(&mut active, renewer.role()) => {}
+            () = self.issue_contexts() => {}
+            () = follow_notices(worker.notices(), &renewer) => {}
+        }
+        let _ = tokio::join!(active.stop_manager(), worker.stop(STOP_TIMEOUT));
+        Ok(())
+    }
+
+    /// Joins the swarm. On the first host, returns the request that creates it instead.
+    async fn enter(&self, keeper: &Keeper) -> Result<Option<WriteRequest>> {
+        let description = without_engine(&story::host_name(self.host), "");
+        let world = lock(&self.board).world.clone();
+        let Some(tokens) = world.cluster().and_then(|c| c.join_tokens.clone()) else {
+            let founding = found(FoundOptions {
+                description,
+                manager: ManagerStatus {
+                    raft_id: self.new_raft_id(),
+                    addr: cluster_addr(self.host).to_string(),
+                    ..ManagerStatus::default()
+                },
+                ..FoundOptions::default()
+            })?;
+            let files = CertificateFiles {
+                cert_pem: founding.cert_pem,
+                key_pem: founding.key_pem,
+                root_pem: founding.root_pem,
+            };
+            keeper.save(&files)?;
+            self.remember(founding.node_id, vec![cluster_addr(self.host).to_string()]);
+            return Ok(Some(founding.request));
+        };
+        let managers = world.managers().filter_map(|node| node.manager.as_ref());
+        let addrs: Vec<String> = managers.map(|manager| manager.addr.clone()).collect();
+        let token = match lock(&self.node).joins_as {
+            Role::Manager => tokens.manager,
+            Role::Worker => tokens.worker,
+        };
+        let joined = join(
+            &addrs,
+            &token,
+            Availability::Active,
+            description,
+            deadline(),
+        )
+        .await?;
+        keeper.save(&joined.files)?;
+        self.remember(joined.node_id, addrs);
+        Ok(None)
+    }
+
+    async fn found(
+        &self,
+        credentials: &Credentials,
+        request: WriteRequest,
+    ) -> Result<Arc<Manager>> {
+        let manager = self.open_manager(credentials).await?;
+        manager.found(request, deadline()).await?;
+        lock(&self.node).is_member = true;
+        Ok(manager)
+    }
+
+    fn remember(&self, id: String, seeds: Vec<String>) {
+        story::alias(&id, self.host);
+        let mut node = lock(&self.node);
+        (node.id, node.seeds) = (id, seeds);
+    }
+
+    fn new_raft_id(&self) -> u64 {
+        let raft_id = (rand::random::<u64>() >> 1) | 1;
+        story::alias(raft_id, self.host);
+        lock(&self.node).raft_id = Some(raft_id);
+        raft_id
+    }
+
+    async fn follow_role(&self, active: &mut Active, mut role: watch::Receiver<Role>) {
+        loop {
+            let wanted = *role.borrow_and_update();
+            self.follow_addr(active);
+            if let Err(error) = self.take_role(active, wanted).await {
+                tracing::warn!(%error, ?wanted, "cannot take this node's role yet");
+                sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            let manager = active.manager.clone();
+            let failed = async {
+                match manager {
+                    Some(manager) => manager.failed().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                Ok(()) = role.changed() => {}
+                () = sleep(ROLE_INTERVAL) => {}
+                _ = failed => {
+                    active.stop_manager().await;
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    fn follow_addr(&self, active: &Active) {
+        let Some(world) = active.manager.as_ref().map(|manager| manager.world()) else {
+            return;
+        };
+        let mut node = lock(&self.node);
+        let listed = world.node(&node.id).and_then(|own| own.manager.as_ref());
+        if let Some(own) = listed.filter(|own| Some(own.raft_id) == node.raft_id) {
+            node.moved_to = Some(own.addr.clone());
+        }
+    }
+
+    async fn take_role(&self, active: &mut Active, role: Role) -> Result<()> {
+        let node = lock(&self.node).clone();
+        let listed = active.managers.borrow().clone();
+        let mut addrs: Vec<String> = listed.iter().map(|m| m.addr.clone()).collect();
+        let is_unlisted = !listed.is_empty() && listed.iter().all(|m| m.node_id != node.id);
+        let is_let_go = match &active.manager {
+            Some(manager) if is_unlisted && role == Role::Manager => {
+                manager.is_let_go(&addrs).await.unwrap_or(false)
+            }
+            _ => false,
+        };
+        if (role == Role::Worker || is_let_go) && node.raft_id.is_some() {
+            active.stop_manager().await;
+            self.forget_manager()?;
+            tracing::info!("this node is a worker now");
+        }
+        if role == Role::Worker || active.manager.is_some() {
+            return Ok(());
+        }
+        if lock(&self.node).is_member {
+            active.manager = Some(self.open_manager(&active.credentials).await?);
+            return Ok(());
+        }
+        if lock(&self.node).raft_id.is_none() {
+            self.forget_manager()?;
+            self.new_raft_id();
+        }
+        let manager = self.open_manager(&active.credentials).await?;
+        addrs.extend(node.seeds.into_iter().filter(|_| listed.is_empty()));
+        if let Err(error) = manager.join(&addrs, deadline()).await {
+            manager.stop().await;
+            self.forget_manager()?;
+            return Err(error);
+        }
+        lock(&self.node).is_member = true;
+        active.manager = Some(manager);
+        tracing::info!("this node is a manager now");
+        Ok(())
+    }
+
+    fn forget_manager(&self) -> Result<()> {
+        {
+            let mut node = lock(&self.node);
+            (node.raft_id, node.is_member) = (None, false);
+        }
+        let raft = std::fs::remove_dir_all(self.folder.join("raft"));
+        let keys = std::fs::remove_file(keys::path(&self.folder));
+        let mut errors = [raft, keys].into_iter().filter_map(Result::err);
+        match errors.find(|error| error.kind() != ErrorKind::NotFound) {
+            Some(error) => Err(Error::internal(error.to_string())),
+            None => Ok(()),
+        }
+    }
+
+    async fn open_manager(&self, credentials: &Credentials) -> Result<Arc<Manager>> {
+        let node = lock(&self.node).clone();
+        let path = keys::path(&self.folder);
+        let keys = match ManagerKeys::load(&path)? {
+            Some(Found::Open(keys)) => keys,
+            Some(Found::Locked(_)) => return Err(Error::internal("no operator turns autolock on")),
+            None => ManagerKeys::create(&path, false)?,
+        };
+        let manager = Manager::start(Config {
+            dir: self.folder.join("raft"),
+            keys,
+            raft_id: node.raft_id.unwrap_or_default(),
+            node_id: node.id,
+            listen: cluster_addr(self.host),
+            advertise_addr: node
+                .moved_to
+                .unwrap_or_else(|| cluster_addr(self.host).to_string()),
+            credentials: credentials.clone(),
+            force_new_cluster: false,
+            cert_expiry_ns: None,
+            end: mpsc::channel(1).0,
+        })
+        .await?;
+        manager.back_up_to(Arc::new(backups::Archive(self.board.clone())));
+        lock(&self.node).manager = Arc::downgrade(&manager);
+        Ok(manager)
+    }
+}
+
+impl Active {
+    async fn stop_manager(&mut self) {
+        if let Some(manager) = self.manager.take() {
+            manager.hand_over(Instant::now() + STOP_TIMEOUT).await;
+            manager.stop().await;
+        }
+    }
+}
+
+async fn follow_notices(notices: Option<mpsc::Receiver<Notice>>, renewer: &Renewer) {
+    if let Some(mut notices) = notices {
+        while let Some(notice) = notices.recv().await {
+            match notice.kind() {
+                notice::Kind::RenewCertificate => renewer.renew_now(Some(notice.role())),
+                notice::Kind::Removed => story::fail("no node is cast out", notice.why),
+            }
+        }
+    }
+    std::future::pending().await
+}
