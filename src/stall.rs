@@ -57,7 +57,7 @@ impl<S> Bounded<S> {
         let limit = self.limit;
         let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(limit)));
         ready!(stalled.as_mut().poll(context));
-        let message = format!("the client has read nothing for {limit:?}");
+        let message = format!("the client has not read any data for {limit:?}");
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, message)))
     }
 }

@@ -3,13 +3,13 @@
 /// Minimum Jaro-Winkler similarity of a suggestion.
 const LIKENESS_MIN: f64 = 0.75;
 
-/// Returns a message such as `unknown field "colr"; did you mean color? there are …`.
+/// Returns a message such as `unknown field "colr"; did you mean color? valid values: …`.
 pub fn unknown(what: &str, word: &str, known: &[&str]) -> String {
     let meant = nearest(word, known)
         .map(|near| format!(" did you mean {near}?"))
         .unwrap_or_default();
     format!(
-        "unknown {what} {word:?};{meant} there are {}",
+        "unknown {what} {word:?};{meant} valid values: {}",
         known.join(", ")
     )
 }
@@ -45,7 +45,7 @@ mod tests {
         assert_eq!(nearest("xyz", &known), None);
         assert_eq!(
             unknown("field", "xyz", &known),
-            "unknown field \"xyz\"; there are source, target, readonly"
+            "unknown field \"xyz\"; valid values: source, target, readonly"
         );
     }
 

@@ -4,7 +4,7 @@
 pub fn decode(data: Vec<u8>) -> Result<String, String> {
     let text = match data.as_slice() {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            return Err("is in UTF-32: save it as UTF-8".into());
+            return Err("the file is encoded as UTF-32: save it as UTF-8".into());
         }
         [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes)?,
@@ -16,7 +16,7 @@ pub fn decode(data: Vec<u8>) -> Result<String, String> {
             let good = error.utf8_error().valid_up_to();
             let before = error.as_bytes().iter().take(good);
             let line = before.filter(|byte| **byte == b'\n').count() + 1;
-            format!("line {line} is not in UTF-8, perhaps in Windows-1252: save the file as UTF-8")
+            format!("line {line} is not valid UTF-8 (possibly Windows-1252): save the file as UTF-8")
         })?,
     };
     let text = match text.strip_prefix('\u{feff}') {
@@ -38,7 +38,7 @@ pub fn odd_blank(text: &str, line: u64) -> Option<String> {
     let lines = text.lines().take(line).skip(line.saturating_sub(2));
     let odd = lines.flat_map(str::chars).find(is_odd)?;
     Some(format!(
-        "there is a blank that is none (U+{:04X}), as texts copied from web pages have: type it again",
+        "found non-ASCII whitespace (U+{:04X}), probably pasted from a web page; retype the line",
         u32::from(odd)
     ))
 }
@@ -58,7 +58,7 @@ fn wide(data: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
 
 fn broken(before: &str) -> String {
     let line = before.matches('\n').count() + 1;
-    format!("line {line} is broken UTF-16: save the file as UTF-8")
+    format!("line {line} is not valid UTF-16: save the file as UTF-8")
 }
 
 #[cfg(test)]
@@ -103,8 +103,8 @@ mod tests {
         let mut cut = utf16("\u{feff}a\nb", u16::to_le_bytes);
         cut.pop();
         for (data, why) in [
-            (b"a: 1\nb: B\xfccher\n".to_vec(), "line 2 is not in UTF-8"),
-            (cut, "line 2 is broken UTF-16"),
+            (b"a: 1\nb: B\xfccher\n".to_vec(), "line 2 is not valid UTF-8"),
+            (cut, "line 2 is not valid UTF-16"),
             (vec![0xff, 0xfe, 0, 0, 0x61, 0, 0, 0], "UTF-32"),
         ] {
             let error = decode(data).unwrap_err();

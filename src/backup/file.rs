@@ -31,9 +31,9 @@ impl Output {
         if path.exists() && !path.is_file() {
             return Err(Error::invalid(
                 "FILE",
-                format!("{} is not an ordinary file", path.display()),
+                format!("{} is not a regular file", path.display()),
             )
-            .hint("name a file, or use - and redirect the output"));
+            .hint("specify a file, or use - and redirect the output"));
         }
         let folder = path.parent().filter(|p| !p.as_os_str().is_empty());
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -69,12 +69,12 @@ impl Output {
 
 fn unwritten(path: &Path, error: &io::Error) -> Error {
     let name = if path == Path::new("-") {
-        "the standard output".into()
+        "standard output".into()
     } else {
         path.to_string_lossy()
     };
     Error::precondition(format!("cannot write the backup to {name}: {error}"))
-        .hint("no file was made or changed; make room, or name another file")
+        .hint("no file was created or changed; free up disk space, or choose another file")
 }
 
 impl Write for Output {
@@ -113,17 +113,17 @@ impl Subject {
         {
             Some(kind) if kind.mark == self.mark => Ok(()),
             Some(kind) => Err(Error::precondition(format!(
-                "{name} is no backup of {}, but one of {}",
-                self.name, kind.name
+                "{name} is a backup of {}, not of {}",
+                kind.name, self.name
             ))
-            .hint(format!("nothing was changed; {} restores it", kind.restore))),
+            .hint(format!("nothing was changed; restore it with {}", kind.restore))),
             None => Err(self.missing(name)),
         }
     }
 
     /// Returns the error for a file with other content.
     pub(super) fn missing(self, name: &str) -> Error {
-        Error::precondition(format!("{name} is no backup of {}", self.name)).hint(self.hint)
+        Error::precondition(format!("{name} is not a backup of {}", self.name)).hint(self.hint)
     }
 }
 
@@ -139,7 +139,7 @@ fn first_bytes(reader: &mut impl Read) -> io::Result<Vec<u8>> {
 pub const SWARM: Subject = Subject {
     mark: backup::MARK,
     name: "a swarm",
-    hint: "skep swarm backup FILE writes one",
+    hint: "create one with skep swarm backup FILE",
     restore: "skep swarm restore FILE",
 };
 
@@ -147,7 +147,7 @@ pub const SWARM: Subject = Subject {
 pub const VOLUME: Subject = Subject {
     mark: b"\x28\xb5\x2f\xfd",
     name: "a volume",
-    hint: "skep volume backup VOLUME FILE writes one",
+    hint: "create one with skep volume backup VOLUME FILE",
     restore: "skep volume restore VOLUME FILE",
 };
 
@@ -168,7 +168,7 @@ impl Input {
     /// Opens `path` and reads its header; `-` is the standard input.
     pub fn open_of(path: &Path, subject: Subject) -> Result<Self> {
         let name = if path == Path::new("-") {
-            "the standard input".to_owned()
+            "standard input".to_owned()
         } else {
             path.display().to_string()
         };
@@ -215,7 +215,7 @@ impl Input {
                 let opened = header.open(self.reader, opener);
                 Box::new(opened.map_err(|error| named(&name, error))?)
             }
-            (Some(_), None) => return Err(Error::internal("a key for the backup is missing")),
+            (Some(_), None) => return Err(Error::internal("missing decryption key for the backup")),
         };
         let first = first_bytes(&mut reader)
             .map_err(|error| named(&name, Error::precondition(error.to_string())))?;

@@ -91,7 +91,7 @@ impl Header {
             let start = text.len();
             reader
                 .read_until(b'\n', text)
-                .map_err(|error| Error::precondition(format!("it cannot be read: {error}")))?;
+                .map_err(|error| Error::precondition(format!("cannot read the backup: {error}")))?;
             let line = text.get(start..).unwrap_or_default();
             let line = line.strip_suffix(b"\n").ok_or_else(damaged)?;
             String::from_utf8(line.to_vec()).map_err(|_| damaged())
@@ -141,19 +141,19 @@ impl Header {
             Opener::Passphrase(passphrase) if self.wants_passphrase() => {
                 let unwrapped = self.stanzas.first().map(|s| s.with_passphrase(passphrase));
                 unwrapped.transpose()?.flatten().ok_or_else(|| {
-                    Error::permission("the passphrase is wrong").hint("nothing was changed")
+                    Error::permission("incorrect passphrase").hint("nothing was changed")
                 })?
             }
             Opener::Passphrase(_) => {
                 return Err(
-                    Error::permission("it is encrypted for a key, not with a passphrase")
-                        .hint("name the file with the private key: --identity FILE"),
+                    Error::permission("the backup is encrypted with a key, not a passphrase")
+                        .hint("specify the private key file: --identity FILE"),
                 );
             }
             Opener::Identities(_) if self.wants_passphrase() => {
                 return Err(
-                    Error::permission("it is encrypted with a passphrase, not for a key")
-                        .hint("leave out --identity"),
+                    Error::permission("the backup is encrypted with a passphrase, not a key")
+                        .hint("omit --identity"),
                 );
             }
             Opener::Identities(keys) => {
@@ -164,8 +164,8 @@ impl Header {
                 unwrapped.next().ok_or_else(|| {
                     let keys = keys.iter().map(|key| key.recipient().to_string());
                     let keys: Vec<String> = keys.collect();
-                    Error::permission(format!("it is not encrypted for {}", keys.join(" or ")))
-                        .hint("the key is one whose public half was named for the backup")
+                    Error::permission(format!("the backup is not encrypted for {}", keys.join(" or ")))
+                        .hint("use the private key of one of the backup's recipients")
                 })?
             }
         };
@@ -215,8 +215,7 @@ impl Stanza {
             return Err(Error::new(
                 Code::Unsupported,
                 format!(
-                    "its passphrase asks for work of 2^{work}, more than the 2^{WORK_MAX} that is \
-                     done here"
+                    "the backup's scrypt work factor 2^{work} exceeds the maximum of 2^{WORK_MAX}"
                 ),
             ));
         }
@@ -253,7 +252,7 @@ fn for_recipient(key: &FileKey, to: &Recipient) -> Result<Stanza> {
     let shared = once.shared(to.0).ok_or_else(|| {
         Error::invalid(
             "recipient",
-            format!("{to} is no key that can keep a secret"),
+            format!("{to} is not a secure public key"),
         )
     })?;
     let wrapping = derive(&shared, &[share, to.0].concat(), X25519);
@@ -266,7 +265,7 @@ fn for_recipient(key: &FileKey, to: &Recipient) -> Result<Stanza> {
 /// Derives a key with scrypt, whose cost in time and memory slows down guessing the passphrase.
 fn stretched(passphrase: &str, salt: &[u8], work: u8) -> Result<[u8; KEY_BYTES]> {
     let mut key = [0; KEY_BYTES];
-    let unusable = |_| Error::internal("the passphrase cannot be made a key");
+    let unusable = |_| Error::internal("cannot derive a key from the passphrase");
     let params = scrypt::Params::new(work, 8, 1, KEY_BYTES).map_err(unusable)?;
     scrypt::scrypt(
         passphrase.as_bytes(),
@@ -274,7 +273,7 @@ fn stretched(passphrase: &str, salt: &[u8], work: u8) -> Result<[u8; KEY_BYTES]>
         &params,
         &mut key,
     )
-    .map_err(|_| Error::internal("the passphrase cannot be made a key"))?;
+    .map_err(|_| Error::internal("cannot derive a key from the passphrase"))?;
     Ok(key)
 }
 
@@ -296,7 +295,7 @@ fn wrap(wrapping: &[u8; KEY_BYTES], key: &FileKey) -> Result<Vec<u8>> {
             c.seal_in_place_append_tag(once(), Aad::empty(), &mut body)
                 .ok()
         })
-        .ok_or_else(|| Error::internal("the key of a backup cannot be encrypted"))?;
+        .ok_or_else(|| Error::internal("cannot encrypt the backup's file key"))?;
     Ok(body)
 }
 
@@ -312,8 +311,8 @@ fn code_key(key: &FileKey) -> hmac::Key {
 }
 
 fn damaged() -> Error {
-    Error::precondition("it is damaged: its header was changed or is cut off")
-        .hint("use another backup, or copy this one again from where it was written")
+    Error::precondition("the backup is damaged: its header is modified or truncated")
+        .hint("use another backup, or copy this one again from its original location")
 }
 
 #[cfg(test)]
@@ -351,7 +350,7 @@ mod tests {
             b"content"
         );
         let wrong = opened(&sealed, &passphrase("battery staple")).unwrap_err();
-        assert!(wrong.message.contains("passphrase is wrong"), "{wrong}");
+        assert!(wrong.message.contains("incorrect passphrase"), "{wrong}");
         let key = Opener::Identities(vec![Identity::generate().unwrap()]);
         assert!(
             opened(&sealed, &key)

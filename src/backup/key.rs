@@ -22,12 +22,12 @@ impl FromStr for Recipient {
         let bytes = bech32::decode(PUBLIC, text.trim()).and_then(|b| b.try_into().ok());
         bytes.map(Self).ok_or_else(|| {
             let what = if text.to_ascii_lowercase().starts_with(PRIVATE) {
-                "this is a private key: keep it, and give the public one"
+                "expected a public key, got a private key; keep that one secret"
             } else {
-                "this is no public key of age: those begin with age1, and have 62 characters"
+                "invalid age public key: must start with age1 and be 62 characters long"
             };
             Error::invalid("recipient", what)
-                .hint("skep swarm backup keygen makes a key, and so does age-keygen")
+                .hint("generate a key with skep swarm backup keygen or age-keygen")
         })
     }
 }
@@ -59,15 +59,15 @@ impl Identity {
             .ok_or_else(|| {
                 Error::invalid(
                     "identity",
-                    "a line is no private key of the kind AGE-SECRET-KEY-1",
+                    "the file has a line that is not an AGE-SECRET-KEY-1 private key",
                 )
                 .hint(
-                    "for keys of another kind, decrypt with their own program: age --decrypt \
-                         -i KEY FILE | skep swarm restore -",
+                    "for other key types, decrypt with their own tool: age --decrypt -i KEY FILE \
+                     | skep swarm restore -",
                 )
             })?;
         if keys.is_empty() {
-            return Err(Error::invalid("identity", "there is no private key in it"));
+            return Err(Error::invalid("identity", "no private key found in the file"));
         }
         Ok(keys)
     }

@@ -31,7 +31,7 @@ impl Origin {
         let refused = match content.peek(HEAD_BYTES_MAX, read) {
             Ok(Some(origin)) if origin.version <= VERSION => return Ok(origin),
             Ok(Some(_)) => {
-                "this backup was made by a newer version of Skep: update this one".into()
+                "the backup was created by a newer version of Skep; upgrade this one".into()
             }
             Ok(None) => return Err(VOLUME.missing(content.name())),
             Err(error) => format!("the backup is damaged or incomplete: {error}"),
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(Origin::of(&mut read).unwrap().name, "data");
         assert_eq!(read.piece().unwrap().unwrap(), whole);
         for (bytes, reason) in [
-            (archive(EntryType::Regular, 1), "no backup of a volume"),
+            (archive(EntryType::Regular, 1), "not a backup of a volume"),
             (archive(EntryType::XGlobalHeader, 2), "newer version"),
             (whole[..20].to_vec(), "incomplete"),
         ] {

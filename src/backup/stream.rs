@@ -20,7 +20,7 @@ struct Pieces {
 impl Pieces {
     fn new(key: [u8; KEY_BYTES]) -> io::Result<Self> {
         let key = UnboundKey::new(&CHACHA20_POLY1305, &key)
-            .map_err(|_| io::Error::other("a key cannot be used"))?;
+            .map_err(|_| io::Error::other("invalid encryption key"))?;
         Ok(Self {
             key: LessSafeKey::new(key),
             next: 0,
@@ -63,7 +63,7 @@ impl<W: Write> Sealing<W> {
         self.pieces
             .key
             .seal_in_place_append_tag(nonce, Aad::empty(), &mut self.piece)
-            .map_err(|_| io::Error::other("a piece cannot be encrypted"))?;
+            .map_err(|_| io::Error::other("cannot encrypt a chunk"))?;
         self.inner.write_all(&self.piece)?;
         self.piece.clear();
         Ok(())
@@ -139,7 +139,7 @@ impl<R: BufRead> Opening<R> {
 fn broken() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        "it is damaged: something was changed or is missing",
+        "the backup is damaged: data is modified or missing",
     )
 }
 

@@ -25,9 +25,9 @@ impl Backup {
             Ok(part) => Ok(part?),
             Err(_) => Err(Error::new(
                 Code::Timeout,
-                "the manager sends nothing more of the backup",
+                "the manager stopped sending the backup",
             )
-            .hint("try again, or ask another manager: --host HOST")),
+            .hint("try again, or use another manager: --host HOST")),
         }
     }
 }
@@ -57,7 +57,7 @@ impl Client {
         match tokio::time::timeout(START_TIMEOUT, local.restore(requests)).await {
             Ok(response) => Ok(response?.into_inner()),
             Err(_) => Err(
-                Error::new(Code::Timeout, "the daemon did not answer in time")
+                Error::new(Code::Timeout, "the daemon did not respond in time")
                     .hint("skep info shows whether the swarm has started"),
             ),
         }

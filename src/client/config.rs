@@ -67,7 +67,7 @@ impl Contexts {
             .map(|dir| Self { dir })
             .ok_or_else(|| {
                 Error::precondition("neither HOME nor SKEP_CONFIG_DIR is set")
-                    .hint("contexts are kept in ~/.config/skep, or where SKEP_CONFIG_DIR says")
+                    .hint("contexts are stored in ~/.config/skep, or in SKEP_CONFIG_DIR if it is set")
             })
     }
 
@@ -125,7 +125,7 @@ impl Contexts {
                 let names = self.names().unwrap_or_default();
                 return Err(
                     Error::new(Code::NotFound, format!("context {name} not found"))
-                        .hint("skep context ls lists what there is")
+                        .hint("list contexts with skep context ls")
                         .suggest(name, names.iter().map(String::as_str)),
                 );
             }
@@ -142,13 +142,13 @@ impl Contexts {
         if name == DEFAULT_CONTEXT {
             return Err(Error::invalid(
                 "name",
-                "default is this host's own daemon and cannot be made",
+                "the name default is reserved for the local daemon",
             ));
         }
         if self.dir_of(name).join("context.json").exists() {
             return Err(
-                Error::new(Code::Exists, format!("context {name} exists already"))
-                    .hint(format!("skep context rm {name} first")),
+                Error::new(Code::Exists, format!("context {name} already exists"))
+                    .hint(format!("remove it first: skep context rm {name}")),
             );
         }
         Ok(())
@@ -168,7 +168,7 @@ impl Contexts {
         if self.current() == name {
             if !force {
                 return Err(Error::precondition(format!("context {name} is in use"))
-                    .hint("skep context use default, or rm --force"));
+                    .hint("switch with skep context use default, or remove it with --force"));
             }
             self.choose(DEFAULT_CONTEXT)?;
         }
@@ -188,12 +188,12 @@ impl Contexts {
 /// Parses a context's JSON and checks its certificates; `from` names the file in errors.
 pub fn parse(text: &str, from: &str) -> Result<Bundle> {
     let bundle: Bundle = serde_json::from_str(text).map_err(|e| {
-        let written = "skep context export NAME writes one";
+        let written = "create one with skep context export NAME";
         let hint = match suggest::key(&e.to_string()) {
             Some(meant) => format!("{meant} {written}"),
             None => written.to_owned(),
         };
-        Error::invalid("context", format!("{from} is no exported context: {e}")).hint(hint)
+        Error::invalid("context", format!("{from} is not an exported context: {e}")).hint(hint)
     })?;
     for (field, value) in [
         ("root_pem", &bundle.root_pem),
@@ -201,7 +201,7 @@ pub fn parse(text: &str, from: &str) -> Result<Bundle> {
         ("key_pem", &bundle.key_pem),
     ] {
         if !value.contains("-----BEGIN ") {
-            return Err(Error::invalid(field, format!("{from}: is not PEM")));
+            return Err(Error::invalid(field, format!("{from}: not in PEM format")));
         }
     }
     Ok(bundle)
@@ -210,7 +210,7 @@ pub fn parse(text: &str, from: &str) -> Result<Bundle> {
 /// Writes a context to a new file that only its owner may read.
 pub fn write_private(path: &Path, bundle: &Bundle) -> Result<()> {
     let mut text = serde_json::to_string_pretty(bundle)
-        .map_err(|e| Error::internal(format!("the context cannot be written as JSON: {e}")))?;
+        .map_err(|e| Error::internal(format!("cannot serialise the context as JSON: {e}")))?;
     text.push('\n');
     write_new(path, text.as_bytes())
 }
@@ -249,8 +249,9 @@ fn check_name(name: &str) -> Result<()> {
         Ok(())
     } else {
         Err(
-            Error::invalid("name", format!("{name:?} is no name for a context"))
-                .hint("letters, digits, - _ and ., 63 at most, a letter or digit first"),
+            Error::invalid("name", format!("{name:?} is not a valid context name"))
+                .hint("use up to 63 letters, digits, '-', '_' and '.', starting with a letter or \
+                     digit"),
         )
     }
 }

@@ -24,7 +24,7 @@ impl HeldVolume {
             Error::precondition(format!(
                 "the copy of volume {name} on {node} is not the current one"
             ))
-            .hint("skep explain says where its data is")
+            .hint("skep explain shows where its data is")
         })
     }
 }

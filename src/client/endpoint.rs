@@ -46,7 +46,7 @@ impl Target {
         .map(Some)
         .map_err(|e| {
             Error::invalid("context", format!("{}: {e}", bundle.name))
-                .hint("make a new one on a manager: skep context create NAME")
+                .hint("create a new one on a manager: skep context create NAME")
         })
     }
 
@@ -165,11 +165,11 @@ fn no_daemon(path: &Path, error: &std::io::Error) -> Error {
     ));
     match error.kind() {
         std::io::ErrorKind::PermissionDenied => {
-            said.hint("become root, or a member of the socket's group (skep daemon --group)")
+            said.hint("run as root, or join the socket's group (skep daemon --group)")
         }
         _ => said.hint(
-            "is it running? systemctl start skep, or skep daemon; \
-             another place is given by --socket, --host or --context",
+            "is it running? start it with systemctl start skep or skep daemon; to connect \
+             elsewhere, use --socket, --host or --context",
         ),
     }
 }

@@ -101,7 +101,7 @@ impl<'a> Follower<'a> {
                         self.news.note(event);
                     }
                     None => {
-                        return Err(Error::unavailable("the manager ended the stream of events"));
+                        return Err(Error::unavailable("the manager closed the event stream"));
                     }
                 },
                 () = sleep_until(self.next_read), if !self.news.is_empty() => return Ok(()),

@@ -78,8 +78,8 @@ impl Client {
         let credentials = target.credentials()?;
         let endpoints = target.endpoints(credentials.as_ref());
         let started = Instant::now();
-        let mut reason = Error::unavailable("there is no manager to connect to")
-            .hint("a context needs at least one manager's address");
+        let mut reason = Error::unavailable("no manager to connect to")
+            .hint("a context needs at least one manager address");
         for (index, endpoint) in endpoints.iter().enumerate() {
             let left = timeout.saturating_sub(started.elapsed());
             match tokio::time::timeout(left, endpoint.probe()).await {
@@ -93,7 +93,7 @@ impl Client {
                 }
                 Ok(Err(error)) => reason = error,
                 Err(_) => {
-                    reason = Error::unavailable(format!("{endpoint} does not answer"));
+                    reason = Error::unavailable(format!("{endpoint} is not responding"));
                 }
             }
         }
@@ -144,10 +144,10 @@ impl Client {
             ..IssueOperatorRequest::default()
         });
         request.set_timeout(self.timeout);
-        let mut local = self.local("an operator's certificate")?;
+        let mut local = self.local("an operator certificate")?;
         let issued = local.issue_operator(request).await?.into_inner();
         Credentials::from_pem(&issued.cert_pem, &issued.key_pem, &issued.root_pem)
-            .map_err(|e| Error::internal(format!("the certificate cannot be used: {e}")))
+            .map_err(|e| Error::internal(format!("invalid certificate: {e}")))
     }
 
     fn endpoint(&self) -> Option<&Endpoint> {
@@ -158,7 +158,7 @@ impl Client {
     fn transport(&self) -> Result<Transport> {
         self.endpoint()
             .map(Endpoint::transport)
-            .ok_or_else(|| Error::unavailable("there is no manager to connect to"))
+            .ok_or_else(|| Error::unavailable("no manager to connect to"))
     }
 
     /// Returns the gRPC client of the control service, for calls without a method here.
@@ -175,7 +175,7 @@ impl Client {
     pub fn local(&self, what: &str) -> Result<LocalClient<Transport>> {
         if !self.is_local() {
             return Err(Error::precondition(format!(
-                "{what} concerns one host, and is asked of its own daemon"
+                "{what} is only available through a host's local daemon"
             ))
             .hint("run it on that host, without --host and --context"));
         }
@@ -206,7 +206,7 @@ impl Client {
             // Jitter, so that many clients do not retry at the same time.
             let pause = delay.mul_f64(rand::random::<f64>().mul_add(0.5, 0.75));
             if deadline.saturating_duration_since(Instant::now()) <= pause {
-                return Err(error.hint_or("the swarm may be without a quorum: skep info"));
+                return Err(error.hint_or("the swarm may have lost its quorum; check skep info"));
             }
             self.current.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(pause).await;
@@ -217,7 +217,7 @@ impl Client {
     fn too_late(&self) -> Error {
         Error::new(
             Code::Timeout,
-            format!("no answer within {:?}", self.timeout),
+            format!("no response within {:?}", self.timeout),
         )
         .hint("the request may have taken effect; --timeout sets a longer limit")
     }
@@ -431,8 +431,8 @@ fn unexpected(wanted: &str, got: Option<&object::Object>) -> Error {
         Some(object::Object::Volume(_)) => "a volume",
         None => "nothing",
     };
-    Error::internal(format!("asked for {wanted}, the manager sent {got}"))
-        .hint("skep version shows whether client and daemon are of the same version")
+    Error::internal(format!("expected {wanted} from the manager, got {got}"))
+        .hint("check with skep version that the client and daemon versions match")
 }
 
 /// Generates a unique request id, by which managers deduplicate retries.

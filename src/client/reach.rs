@@ -96,7 +96,7 @@ impl Client {
                 to: speaker,
                 from: Listener(responses),
             }),
-            _ => Err(Error::unavailable("the node was not reached")),
+            _ => Err(Error::unavailable("cannot reach the node")),
         }
     }
 }
@@ -107,7 +107,7 @@ impl Speaker {
         self.0
             .send(request)
             .await
-            .map_err(|_| Error::new(Code::Unavailable, "the container is not reached any more"))
+            .map_err(|_| Error::new(Code::Unavailable, "the container is no longer reachable"))
     }
 
     /// Sends bytes; waits while the buffer is full (backpressure).
@@ -135,7 +135,7 @@ impl Listener {
                 Some(Some(Item::Data(data))) => return Ok(ContainerMessage::Data(data)),
                 Some(Some(Item::End(end))) => return Ok(ContainerMessage::End(end.exit_code)),
                 Some(Some(Item::Reached(_)) | None) => {}
-                None => return Err(Error::unavailable("the connection to the container broke")),
+                None => return Err(Error::unavailable("lost the connection to the container")),
             }
         }
     }
@@ -150,7 +150,7 @@ impl Listener {
                     all.extend_from_slice(&data.data);
                 }
                 ContainerMessage::Data(_) => {
-                    return Err(Error::internal("the answer is far too long"));
+                    return Err(Error::internal("the response is too large"));
                 }
             }
         }

@@ -68,17 +68,17 @@ impl Volumes {
             let nodes: Vec<String> = self.references();
             return Err(Error::new(
                 Code::Ambiguous,
-                format!("{} nodes have a volume {name}", nodes.len()),
+                format!("{} nodes have a volume named {name}", nodes.len()),
             )
             .on(format!("volume {name}"))
-            .hint(format!("name one of them: {}", nodes.join(", "))));
+            .hint(format!("specify one of: {}", nodes.join(", "))));
         }
         self.held.pop().ok_or_else(|| {
             let error = Error::new(Code::NotFound, format!("no such volume: {name}"))
                 .on(format!("volume {name}"));
             match silent.as_slice() {
-                [] => error.hint("skep volume ls lists what there is"),
-                some => error.hint(format!("these nodes did not answer: {}", some.join(", "))),
+                [] => error.hint("list volumes with skep volume ls"),
+                some => error.hint(format!("these nodes did not respond: {}", some.join(", "))),
             }
         })
     }
@@ -120,7 +120,8 @@ fn missing(name: &str, node: &str) -> Error {
     Error::new(Code::NotFound, message)
         .on(format!("volume {name}"))
         .hint(format!(
-            "skep volume recover {name} restores a backup; NODE/{name} names another copy"
+            "restore a backup with skep volume recover {name}, or select another copy with \
+             NODE/{name}"
         ))
 }
 
@@ -150,8 +151,8 @@ impl Client {
         loop {
             let next = tokio::time::timeout(limit, answers.message()).await;
             let next = next.map_err(|_| {
-                Error::new(Code::Timeout, "the manager does not answer any more")
-                    .hint("try again, or ask another manager: --host HOST")
+                Error::new(Code::Timeout, "the manager stopped responding")
+                    .hint("try again, or use another manager: --host HOST")
             })?;
             let Some(node) = next? else { break };
             let NodeVolumes {
@@ -209,8 +210,8 @@ impl Client {
         let (node, name) = split(reference);
         if name.is_empty() || node == Some("") {
             return Err(
-                Error::invalid("VOLUME", format!("{reference:?} is no volume"))
-                    .hint("a volume is called NAME, or NODE/NAME where several nodes have one"),
+                Error::invalid("VOLUME", format!("{reference:?} is not a valid volume reference"))
+                    .hint("use NAME, or NODE/NAME if several nodes have a volume with that name"),
             );
         }
         let request = VolumesRequest {

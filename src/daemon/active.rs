@@ -88,7 +88,10 @@ impl Active {
             match open_manager(&host, &node, raft_id, &credentials, force_new_cluster).await {
                 Ok(started) => manager = Some(started),
                 Err(error) if resumes && Manager::lacks_space(&host.data().raft()) => {
-                    tracing::error!(%error, "this node's manager cannot start yet; its tasks go on");
+                    tracing::error!(
+                        %error,
+                        "this node's manager cannot start yet; its tasks keep running"
+                    );
                     failure = Some(error);
                 }
                 Err(error) => return Err(error),
@@ -205,7 +208,7 @@ impl Active {
         let error = failure.as_ref()?;
         Some(
             Error::unavailable(format!("this node's manager has stopped: {error}")).hint(format!(
-                "it is started again every few seconds, and the tasks here go on; {}",
+                "the daemon retries every few seconds, and this node's tasks keep running; {}",
                 error.hint
             )),
         )
@@ -280,8 +283,8 @@ impl Active {
         }
         if status.tasks_kept > 0 {
             info.warnings.push(format!(
-                "{} containers here are newer than the backup that the swarm was restored from: \
-                 they run on, unknown to it, until `docker rm --force` removes them",
+                "{} containers on this node are newer than the backup that the swarm was restored \
+                 from: they keep running, unmanaged, until removed with `docker rm --force`",
                 status.tasks_kept
             ));
         }
@@ -331,8 +334,8 @@ impl Active {
             manager.leave(force, Instant::now() + JOIN_TIMEOUT).await?;
         } else if let Some(error) = self.failure().filter(|_| !force) {
             return Err(Error::precondition(error.message).hint(
-                "demote this node first (skep node demote), or use --force: the swarm's state on \
-                 this node is then lost",
+                "demote this node first (skep node demote), or use --force, which discards this \
+                 node's copy of the swarm state",
             ));
         }
         self.token.cancel();
@@ -349,7 +352,7 @@ impl Active {
         if let Some(worker) = self.take_worker()
             && let Err(error) = worker.leave(LEAVE_TIMEOUT).await
         {
-            tracing::warn!(%error, "cannot remove every container of this node");
+            tracing::warn!(%error, "cannot remove some of this node's containers");
         }
     }
 
@@ -395,7 +398,7 @@ impl Active {
         let Some(addr) = addr::told(&manager.world(), &self.file()) else {
             return Ok(());
         };
-        tracing::info!(addr, "this manager has another address now");
+        tracing::info!(addr, "this manager's address has changed");
         self.remember(|node| node.advertise_addr = addr)
     }
 
@@ -439,8 +442,8 @@ async fn wrap_node_key(
                 false
             }
             Ok(Err(error)) => {
-                tracing::error!(%error, hint = error.hint, "this node's private key is not on \
-                    disk as it should be yet");
+                tracing::error!(%error, hint = error.hint, "cannot update this node's private key \
+                    on disk; retrying");
                 true
             }
             Err(_) => return,
@@ -476,7 +479,7 @@ async fn follow_notices(active: Arc<Active>, mut notices: mpsc::Receiver<Notice>
                 };
                 tracing::error!("{what}");
                 active.host.cast_out(&format!(
-                    "{what}; skep swarm leave --force makes it forget, then it can join again"
+                    "{what}; run skep swarm leave --force before joining again"
                 ));
                 active.end_tasks().await;
                 if let Some(manager) = active.retire_manager().await {

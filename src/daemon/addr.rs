@@ -69,7 +69,7 @@ pub fn advertise(
     if ip.is_unspecified() {
         return Err(Error::invalid(
             "advertise-addr",
-            format!("{text} is no address that another host can reach"),
+            format!("{text} is not an address that other hosts can reach"),
         ));
     }
     if host.parse::<IpAddr>().is_ok() || is_interface {
@@ -86,7 +86,7 @@ pub fn still_here(
     interfaces: &[Interface],
 ) -> Result<SocketAddr> {
     let stored: SocketAddr = stored.parse().map_err(|_| {
-        Error::precondition(format!("{stored} is no address to listen on")).at("listen-addr")
+        Error::precondition(format!("{stored} is not a valid listen address")).at("listen-addr")
     })?;
     let ip = stored.ip();
     let is_here = ip.is_unspecified()
@@ -107,8 +107,8 @@ pub fn data_path(text: &str, interfaces: &[Interface]) -> Result<String> {
     let ip = resolve(text, FIELD, interfaces)?;
     if !interfaces.iter().any(|interface| interface.ip == ip) {
         return Err(
-            Error::invalid(FIELD, format!("{ip} is no address of this host"))
-                .hint("other hosts send its tasks' traffic there: name an interface"),
+            Error::invalid(FIELD, format!("{ip} is not an address of this host"))
+                .hint("other hosts send task traffic to this address; specify a local interface"),
         );
     }
     Ok(ip.to_string())
@@ -118,10 +118,10 @@ pub fn data_path(text: &str, interfaces: &[Interface]) -> Result<String> {
 fn split<'a>(text: &'a str, field: &str) -> Result<(&'a str, Option<u16>)> {
     let bad = |why: &str| {
         Error::invalid(field, format!("{text:?} {why}"))
-            .hint("an address, an interface or a name, with or without a port: 192.168.0.1:2377")
+            .hint("use an IP address, interface or hostname, with an optional port: 192.168.0.1:2377")
     };
     if text.trim() != text || text.is_empty() {
-        return Err(bad("is no address"));
+        return Err(bad("is not a valid address"));
     }
     if text.parse::<IpAddr>().is_ok() {
         return Ok((text, None));
@@ -131,19 +131,19 @@ fn split<'a>(text: &'a str, field: &str) -> Result<(&'a str, Option<u16>)> {
         return match port.strip_prefix(':') {
             Some(port) => Ok((
                 host,
-                Some(parse_port(port).ok_or_else(|| bad("has no valid port"))?),
+                Some(parse_port(port).ok_or_else(|| bad("has an invalid port"))?),
             )),
             None if port.is_empty() => Ok((host, None)),
-            None => Err(bad("has something after the ]")),
+            None => Err(bad("has unexpected characters after the ]")),
         };
     }
     match text.rsplit_once(':') {
         None => Ok((text, None)),
         Some((host, port)) if !host.is_empty() && !host.contains(':') => Ok((
             host,
-            Some(parse_port(port).ok_or_else(|| bad("has no valid port"))?),
+            Some(parse_port(port).ok_or_else(|| bad("has an invalid port"))?),
         )),
-        Some(_) => Err(bad("is no address")),
+        Some(_) => Err(bad("is not a valid address")),
     }
 }
 
@@ -176,10 +176,10 @@ fn resolve(host: &str, field: &str, interfaces: &[Interface]) -> Result<IpAddr> 
             Error::invalid(
                 field,
                 format!(
-                    "{host} is no address, no interface of this host and no name that resolves"
+                    "{host} is not an IP address, a local interface or a resolvable hostname"
                 ),
             )
-            .hint(format!("interfaces here: {}", names.join(", ")))
+            .hint(format!("available interfaces: {}", names.join(", ")))
         })
 }
 
@@ -263,7 +263,7 @@ mod tests {
         assert_eq!(path("192.168.0.1").unwrap(), "192.168.0.1");
         let error = path("10.9.9.9").unwrap_err();
         assert_eq!(error.field, "data-path-addr");
-        assert!(error.message.contains("no address of this host"));
+        assert!(error.message.contains("not an address of this host"));
     }
 
     #[test]

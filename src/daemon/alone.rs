@@ -21,7 +21,7 @@ pub async fn describe(hostname: &str, engine: &str) -> (NodeDescription, String)
             return (description, String::new());
         }
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("{engine} does not answer"),
+        Err(_) => format!("{engine} is not responding"),
     };
     (skep_worker::without_engine(hostname, &error), error)
 }

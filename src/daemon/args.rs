@@ -186,7 +186,7 @@ impl Settings {
         if !engine_socket.starts_with('/') {
             return Err(Error::invalid(
                 "engine",
-                format!("{engine} is not a unix:// address of an absolute path"),
+                format!("{engine} is not a unix:// address with an absolute path"),
             )
             .hint("for example --engine unix:///var/run/docker.sock"));
         }
@@ -204,7 +204,7 @@ impl Settings {
                 "docker-socket",
                 format!("{engine_socket} is the Docker Engine's own socket"),
             )
-            .hint("give another path; skep docker-socket link puts the swarm at this one"));
+            .hint("choose another path; to serve the swarm at this one, use skep docker-socket link"));
         }
         let log_json = match args.log_format.or(file.log_format).as_deref() {
             None | Some("text") => false,
@@ -212,13 +212,13 @@ impl Settings {
             Some(other) => {
                 return Err(Error::invalid(
                     "log-format",
-                    format!("{other} is neither text nor json"),
+                    format!("expected text or json, got {other}"),
                 ));
             }
         };
         let hostname = match args.hostname.or(file.hostname) {
             Some(name) if !name.trim().is_empty() => name,
-            Some(_) => return Err(Error::invalid("hostname", "is empty")),
+            Some(_) => return Err(Error::invalid("hostname", "must not be empty")),
             None => String::new(),
         };
         let listen_setting = args.listen_addr.or(file.listen_addr);
@@ -272,7 +272,7 @@ fn metrics_addr(text: Option<String>) -> Result<Option<SocketAddr>> {
     text.parse().map(Some).map_err(|_| {
         Error::invalid(
             "metrics-addr",
-            format!("{text:?} is no IP address with a port"),
+            format!("expected IP:PORT, got {text:?}"),
         )
         .hint("for example --metrics-addr 127.0.0.1:9324")
     })
@@ -284,7 +284,7 @@ fn remove_after(text: &str) -> Result<Duration> {
         Ok(ns) if ns > 0 => Ok(Duration::from_nanos(ns)),
         _ => Err(Error::invalid(
             "remove-images-after",
-            "is not a time to wait",
+            "must be a positive duration",
         )),
     }
 }
@@ -298,7 +298,7 @@ fn peer_port(flag: Option<String>, file: Option<PeerPort>) -> Result<Option<u16>
         None => Ok(Some(PEER_PORT)),
         Some("off") => Ok(None),
         Some(port) => port.parse().map(Some).map_err(|_| {
-            Error::invalid("peer-port", format!("{port:?} is neither a port nor off"))
+            Error::invalid("peer-port", format!("expected a port or off, got {port:?}"))
         }),
     }
 }

@@ -20,9 +20,9 @@ pub(super) fn has_expired(credentials: &Credentials) -> bool {
 fn wrong(from_ns: i64, now_ns: i64) -> Option<String> {
     (from_ns > now_ns).then(|| {
         format!(
-            "this node's certificate was issued at {}, and this host's clock says {}: one of the \
-             two clocks was or is wrong. If it is this one, put it right (timedatectl); a \
-             certificate that was issued too early is renewed by itself",
+            "this node's certificate was issued at {}, but this host's clock reads {}: one of the \
+             two clocks was or is wrong. If it is this host's, correct it (timedatectl); a \
+             certificate dated in the future is renewed automatically",
             human::rfc3339(from_ns.saturating_add(CERT_BACKDATE_NS)),
             human::rfc3339(now_ns),
         )

@@ -39,7 +39,7 @@ struct Filter {
 
 impl Isolate for Filter {
     fn isolate(&self, host: IpAddr, duration: Duration) -> BoxFuture<'_, Result<()>> {
-        tracing::warn!(%host, ?duration, "a drill cuts a host off from this manager");
+        tracing::warn!(%host, ?duration, "a drill is disconnecting a host from this manager");
         Box::pin(async move { nft(&host_rules(self.port, host, duration)).await })
     }
 
@@ -78,19 +78,19 @@ async fn serve_ends(mut ends: mpsc::Receiver<EndMode>, stop: mpsc::Sender<()>, p
     while let Some(mode) = ends.recv().await {
         match mode {
             EndMode::Kill => {
-                tracing::warn!("a drill kills this process");
+                tracing::warn!("a drill is killing this process");
                 std::process::abort();
             }
             EndMode::Stop => {
                 let _ = stop.send(()).await;
             }
             EndMode::Cut(cut) if cut.begun.is_closed() => {
-                tracing::info!("skipped a drill's network partition: its client is gone");
+                tracing::info!("skipped a drill's network partition: its client disconnected");
             }
             EndMode::Cut(cut) => {
                 tracing::warn!(
                     duration = ?cut.duration,
-                    "a drill partitions this manager from the network"
+                    "a drill is partitioning this manager from the network"
                 );
                 let begun = nft(&rules(port, cut.spared, cut.duration)).await;
                 let failed = begun.is_err();
@@ -99,7 +99,7 @@ async fn serve_ends(mut ends: mpsc::Receiver<EndMode>, stop: mpsc::Sender<()>, p
                     tokio::time::sleep(cut.duration.min(CUT_MAX)).await;
                 }
                 if let Err(error) = nft(&removal(TABLE)).await {
-                    tracing::warn!(%error, "cannot remove the expired rules of a drill");
+                    tracing::warn!(%error, "cannot remove a drill's expired firewall rules");
                 }
             }
         }
@@ -133,7 +133,8 @@ async fn nft(rules: &str) -> Result<()> {
             "nft cannot change this host's packet filter: {why}"
         ))
         .hint(
-            "a network partition needs the nft command (Debian's nftables) and the right to use it",
+            "a network partition requires the nft command (Debian package nftables) and \
+             permission to run it",
         )
     };
     let run = async {
@@ -155,7 +156,7 @@ async fn nft(rules: &str) -> Result<()> {
             String::from_utf8_lossy(&output.stderr).trim().to_owned(),
         )),
         Ok(Err(error)) => Err(failed(error.to_string())),
-        Err(_) => Err(failed(format!("no answer within {NFT_TIMEOUT:?}"))),
+        Err(_) => Err(failed(format!("timed out after {NFT_TIMEOUT:?}"))),
     }
 }
 

@@ -50,33 +50,33 @@ impl DataDir {
         let failed = |what: &str, error: &std::io::Error| {
             Error::precondition(format!("{}: {what}: {error}", path.display()))
                 .at("data-dir")
-                .hint("the daemon needs a directory that it can write to")
+                .hint("the daemon needs a writable data directory")
         };
-        std::fs::create_dir_all(path).map_err(|e| failed("cannot be made", &e))?;
+        std::fs::create_dir_all(path).map_err(|e| failed("cannot create the directory", &e))?;
         // The directory is private, because a manager's Raft log contains the root CA's key.
         let mode = std::fs::metadata(path).map(|m| m.permissions().mode() & 0o777);
         if mode.is_ok_and(|mode| mode != DIRECTORY_MODE) {
             std::fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
-                .map_err(|e| failed("cannot be restricted to root", &e))?;
+                .map_err(|e| failed("cannot restrict the directory to root", &e))?;
         }
         let lock = File::options()
             .create(true)
             .truncate(false)
             .write(true)
             .open(path.join("lock"))
-            .map_err(|e| failed("cannot be written to", &e))?;
+            .map_err(|e| failed("cannot write to the directory", &e))?;
         match lock.try_lock() {
             Ok(()) => Ok(Self {
                 path: path.to_owned(),
                 _lock: lock,
             }),
             Err(TryLockError::WouldBlock) => Err(Error::precondition(format!(
-                "another skep daemon uses {}",
+                "another skep daemon is using {}",
                 path.display()
             ))
             .at("data-dir")
-            .hint("stop it, or start this one with another --data-dir")),
-            Err(TryLockError::Error(error)) => Err(failed("cannot be locked", &error)),
+            .hint("stop it, or start this one with a different --data-dir")),
+            Err(TryLockError::Error(error)) => Err(failed("cannot lock the directory", &error)),
         }
     }
 
@@ -117,7 +117,7 @@ impl DataDir {
     pub fn set_node(&self, node: &NodeFile) -> Result<()> {
         let path = self.path.join("node.json");
         let text = serde_json::to_vec_pretty(node)
-            .map_err(|e| Error::internal(format!("node.json cannot be written: {e}")))?;
+            .map_err(|e| Error::internal(format!("cannot write node.json: {e}")))?;
         write(&path, &text)
             .map_err(|e| Error::precondition(format!("cannot write {}: {e}", path.display())))
     }
@@ -147,7 +147,7 @@ impl DataDir {
 
 fn unreadable(path: &Path, error: &dyn std::fmt::Display) -> Error {
     Error::precondition(format!("cannot read {}: {error}", path.display())).hint(
-        "restore the file from a backup, or remove the data directory and join the swarm anew",
+        "restore the file from a backup, or remove the data directory and join the swarm again",
     )
 }
 

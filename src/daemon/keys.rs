@@ -94,7 +94,7 @@ pub(super) fn locked(keys: &LockedKeys) -> Error {
          swarm unlock\" to unlock it.",
     )
     .hint(format!(
-        "locked on {} with key {}; its containers run on meanwhile",
+        "locked on {} with key {}; this node's containers keep running",
         keys.since(),
         keys.key_name()
     ))

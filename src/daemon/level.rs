@@ -66,7 +66,7 @@ fn level(word: &str) -> Result<String> {
         unknown => {
             let what = suggest::unknown("level", unknown, LEVELS);
             return Err(Error::invalid("log-level", what)
-                .hint("or a filter of several, such as info,skep_manager=debug"));
+                .hint("or use a per-module filter, such as info,skep_manager=debug"));
         }
     };
     Ok(meant.to_owned())
@@ -96,7 +96,7 @@ mod tests {
         for said in ["debg", "info,skep=loud", "verbose"] {
             let error = filter(Some(said)).unwrap_err();
             assert_eq!(error.field, "log-level");
-            assert!(error.message.contains("there are error, warn"), "{error}");
+            assert!(error.message.contains("valid values: error, warn"), "{error}");
         }
         let error = filter(Some("debg")).unwrap_err();
         assert!(error.message.contains("did you mean debug?"), "{error}");

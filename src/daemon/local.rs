@@ -112,7 +112,7 @@ async fn whole<T: Send + 'static>(
 ) -> skep_proto::Result<T> {
     tokio::spawn(change)
         .await
-        .map_err(|e| Error::internal(format!("the change was not carried out: {e}")))?
+        .map_err(|e| Error::internal(format!("failed to apply the change: {e}")))?
 }
 
 /// gRPC services of this host's current manager, to which requests are forwarded.
@@ -140,7 +140,8 @@ pub(super) fn not_a_manager(in_a_swarm: bool) -> Error {
             "This node is not a swarm manager. Worker nodes can't be used to view or modify \
              cluster state.",
         )
-        .hint("run this command on a manager, name one with --host, or promote this node there: skep node promote NODE")
+        .hint("run this command on a manager, connect to one with --host, or promote this node \
+             from a manager: skep node promote NODE")
     } else {
         Error::new(Code::NotManager, "This node is not a swarm manager.").hint(
             "connect this node to a swarm with skep swarm init or skep swarm join, and try again",

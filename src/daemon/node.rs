@@ -143,8 +143,8 @@ impl Host {
         }
         let started = async {
             let files = self.certificates()?.ok_or_else(|| {
-                Error::precondition("this node's certificates are gone").hint(
-                    "restore the certificates folder of its data directory, or leave the swarm \
+                Error::precondition("this node's certificates are missing").hint(
+                    "restore the certificates folder in the data directory, or leave the swarm \
                      with --force and join again",
                 )
             })?;
@@ -239,7 +239,7 @@ impl Host {
         let started = async {
             let files = self
                 .certificates()?
-                .ok_or_else(|| Error::precondition("this node's certificates are gone"))?;
+                .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
             let mut start = self.start(self.here(&node)?, files.credentials()?);
             start.force_new_cluster = true;
             Active::start(start).await
@@ -337,7 +337,7 @@ impl Host {
             State::Error(why) => Err(Error::unavailable(format!(
                 "unlocked, but this node cannot start: {why}"
             ))
-            .hint("it is retried automatically; skep info shows the state")),
+            .hint("the daemon retries automatically; skep info shows its state")),
             _ => Ok(()),
         }
     }
@@ -356,9 +356,9 @@ impl Host {
             ));
         } else if !force {
             return Err(Error::precondition(
-                "this node did not start its part of the swarm, so it cannot leave cleanly",
+                "this node failed to start, so it cannot leave the swarm cleanly",
             )
-            .hint("use --force to make it forget the swarm; then remove it there: skep node rm"));
+            .hint("use --force to discard its swarm state, then remove it on a manager: skep node rm"));
         }
         self.forget()?;
         self.set(State::Inactive);
@@ -475,7 +475,7 @@ impl Host {
                 if let Err(left) = self.forget() {
                     tracing::warn!(
                         error = %left,
-                        "cannot remove all files of the swarm that this host did not join"
+                        "cannot clean up all swarm files after a failed join"
                     );
                 }
                 self.set(State::Inactive);

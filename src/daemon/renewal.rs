@@ -19,7 +19,7 @@ pub(super) fn warning(credentials: &Credentials, renewer: &Renewer) -> Option<St
     let trouble = trouble.borrow();
     let error = trouble.as_ref()?;
     clock::has_expired(credentials)
-        .then(|| format!("this node's certificate has expired and is not renewed yet: {error}"))
+        .then(|| format!("this node's certificate has expired and has not been renewed yet: {error}"))
 }
 
 /// Waits until a renewal is refused because this node was removed.

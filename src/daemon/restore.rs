@@ -47,7 +47,7 @@ impl Received {
         loop {
             let next = tokio::time::timeout(PIECE_TIMEOUT, requests.message()).await;
             let next = next.map_err(|_| {
-                Error::new(Code::Timeout, "the rest of the backup did not come in time")
+                Error::new(Code::Timeout, "timed out waiting for the rest of the backup")
             })?;
             let Some(request) = next? else { break };
             options = options.or(request.options);
@@ -62,7 +62,7 @@ impl Received {
             }
         }
         decoder.finish()?;
-        let head = head.ok_or_else(|| Error::internal("a backup without a head"))?;
+        let head = head.ok_or_else(|| Error::internal("the backup has no header"))?;
         world.load(Record {
             record: Some(record::Record::Head(skep_proto::v1::Head {
                 version: head.version,
@@ -163,7 +163,7 @@ impl Host {
         let (world, term) = (restored.world, restored.term);
         tokio::task::spawn_blocking(move || Consensus::restore(&config, term, &world))
             .await
-            .map_err(|e| Error::internal(format!("the state was not written: {e}")))??;
+            .map_err(|e| Error::internal(format!("failed to write the restored state: {e}")))??;
         let active = Active::start(self.start(node.clone(), credentials)).await?;
         let settled = async {
             if let Some(manager) = active.manager() {
@@ -187,20 +187,20 @@ impl Host {
             self.require_unlocked()?;
             let node = self.data().node()?.ok_or_else(|| {
                 Error::precondition("This node is not part of a swarm")
-                    .hint("skep swarm join makes it one")
+                    .hint("join one with skep swarm join")
             })?;
             if node.raft_id.is_some() {
                 return Err(Error::precondition(
-                    "this node is a manager, and has a state of the swarm of its own",
+                    "this node is a manager and has its own copy of the swarm state",
                 )
                 .hint(
-                    "to go on from that state: skep swarm init --force-new-cluster; to take part in \
+                    "to continue from that state: skep swarm init --force-new-cluster; to join \
                      the swarm at that address instead: skep swarm leave --force, then join it",
                 ));
             }
             let files = self
                 .certificates()?
-                .ok_or_else(|| Error::precondition("this node's certificates are gone"))?;
+                .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
             answers(&managers, &files.credentials()?).await?;
             if let Some(active) = self.active() {
                 active.stop().await;
@@ -227,9 +227,9 @@ impl Host {
                 };
                 return Err(Error::new(
                     Code::Timeout,
-                    format!("this node has the new address, but no session there yet: {why}"),
+                    format!("this node saved the new address but has no session with it yet: {why}"),
                 )
-                .hint("it goes on trying by itself; skep info shows how it is"));
+                .hint("the daemon keeps retrying; skep info shows its state"));
             }
             tokio::time::sleep(SESSION_PAUSE).await;
         }
@@ -255,12 +255,12 @@ async fn answers(managers: &[String], credentials: &Credentials) -> Result<()> {
         match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => failures.push(format!("{addr}: {error}")),
-            Err(_) => failures.push(format!("{addr} does not answer")),
+            Err(_) => failures.push(format!("{addr} is not responding")),
         }
     }
     Err(Error::unavailable(format!(
         "no manager of this node's swarm was found: {}",
         failures.join("; ")
     ))
-    .hint("skep node ls, on a manager, shows the managers; nothing was changed"))
+    .hint("nothing was changed; run skep node ls on a manager to list the managers"))
 }

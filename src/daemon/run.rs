@@ -23,7 +23,7 @@ use crate::docker::{self, Listener, Router};
 /// Timeout for a leadership transfer, and for the rest of the shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs this host's daemon until it is stopping at a drill's request.
+/// Runs this host's daemon until a signal or a drill stops it.
 pub async fn run(args: Args) -> Result<()> {
     let settings = Settings::resolve(args)?;
     log(&settings)?;
@@ -42,7 +42,7 @@ pub async fn run(args: Args) -> Result<()> {
             let host = host.clone();
             let config = tcp.config(Arc::new(move || host.trusted_roots()))?;
             Some(Listener::tcp(tcp.addr, config).await.map_err(|e| {
-                Error::precondition(format!("cannot listen at {}: {e}", tcp.addr)).at("docker-tcp")
+                Error::precondition(format!("cannot listen on {}: {e}", tcp.addr)).at("docker-tcp")
             })?)
         }
         None => None,
@@ -97,7 +97,7 @@ pub async fn run(args: Args) -> Result<()> {
         _ = interrupt.recv() => { tracing::info!("SIGINT: stopping"); Ok(()) }
         _ = ended.recv() => { tracing::info!("stopping at a drill's request"); Ok(()) }
         served = &mut serving => Err(Error::internal(format!(
-            "the local socket is no longer served: {served:?}"
+            "the local socket server stopped: {served:?}"
         ))),
     };
     stop(&host, &shutdown, &settings).await;
@@ -130,7 +130,7 @@ fn listen(kind: SignalKind) -> Result<tokio::signal::unix::Signal> {
 fn log(settings: &Settings) -> Result<()> {
     let filter = EnvFilter::try_new(&settings.log_level).map_err(|e| {
         Error::invalid("log-level", format!("{:?}: {e}", settings.log_level))
-            .hint("error, warn, info, debug, trace, or a filter such as info,skep_manager=debug")
+            .hint("use error, warn, info, debug, trace, or a filter such as info,skep_manager=debug")
     })?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -141,5 +141,5 @@ fn log(settings: &Settings) -> Result<()> {
     } else {
         builder.try_init()
     };
-    set.map_err(|e| Error::internal(format!("the log cannot be set up: {e}")))
+    set.map_err(|e| Error::internal(format!("cannot set up logging: {e}")))
 }

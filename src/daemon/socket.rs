@@ -20,28 +20,28 @@ pub async fn bind(setting: &str, path: &Path, group: Option<&str>) -> Result<Uni
             Group::from_name(name)
                 .ok()
                 .flatten()
-                .ok_or_else(|| Error::invalid("group", format!("there is no group {name}")))?
+                .ok_or_else(|| Error::invalid("group", format!("no such group: {name}")))?
                 .gid,
         ),
         None => None,
     };
     if let Some(dir) = path.parent() {
-        std::fs::create_dir_all(dir).map_err(|e| failed("its folder cannot be made", &e))?;
+        std::fs::create_dir_all(dir).map_err(|e| failed("cannot create the parent directory", &e))?;
     }
     if UnixStream::connect(path).await.is_ok() {
         return Err(
-            Error::precondition(format!("another daemon serves {}", path.display()))
+            Error::precondition(format!("another daemon is listening on {}", path.display()))
                 .at(setting)
                 .hint(format!(
-                    "stop it, or start this one with another --{setting} and --data-dir"
+                    "stop it, or start this one with a different --{setting} and --data-dir"
                 )),
         );
     }
-    clear(path).map_err(|e| failed("an old socket cannot be removed", &e))?;
-    let listener = UnixListener::bind(path).map_err(|e| failed("cannot be bound", &e))?;
-    chown(path, None, gid).map_err(|e| failed("its group cannot be set", &e))?;
+    clear(path).map_err(|e| failed("cannot remove the stale socket", &e))?;
+    let listener = UnixListener::bind(path).map_err(|e| failed("cannot bind the socket", &e))?;
+    chown(path, None, gid).map_err(|e| failed("cannot set the socket's group", &e))?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))
-        .map_err(|e| failed("its mode cannot be set", &e))?;
+        .map_err(|e| failed("cannot set the socket's mode", &e))?;
     Ok(listener)
 }
 
@@ -57,7 +57,10 @@ fn clear(path: &Path) -> io::Result<()> {
             }
             let aside = path.with_extension(format!("sock.{}", found.ino()));
             fs::rename(path, &aside)?;
-            tracing::warn!(to = %aside.display(), "moved a folder that was in a socket's place");
+            tracing::warn!(
+                to = %aside.display(),
+                "moved aside a directory that occupied the socket's path"
+            );
             Ok(())
         }),
         _ => fs::remove_file(path),

@@ -38,7 +38,7 @@ impl DockerTcp {
             (Some(addr), Some(ca), Some(cert), Some(key)) => {
                 let addr = addr.strip_prefix("tcp://").unwrap_or(&addr);
                 let addr = addr.parse().map_err(|_| {
-                    Error::invalid("docker-tcp", format!("{addr} is no IP and port"))
+                    Error::invalid("docker-tcp", format!("expected IP:PORT, got {addr}"))
                         .hint("for example --docker-tcp 0.0.0.0:2376")
                 })?;
                 Ok(Some(Self {
@@ -50,11 +50,12 @@ impl DockerTcp {
             }
             (addr, ..) => {
                 let message = match addr {
-                    Some(_) => "clients over TCP have to show a certificate",
-                    None => "certificates are for Docker's API over TCP",
+                    Some(_) => "serving over TCP requires TLS with client certificates",
+                    None => "the TLS options apply only to the Docker API over TCP",
                 };
                 Err(Error::invalid("docker-tcp", message)
-                    .hint("--docker-tcp IP:PORT, --tlscacert, --tlscert and --tlskey go together"))
+                    .hint("--docker-tcp IP:PORT, --tlscacert, --tlscert and --tlskey must be used \
+                         together"))
             }
         }
     }
@@ -64,13 +65,13 @@ impl DockerTcp {
     pub fn config(&self, roots: SwarmRoots) -> Result<Arc<ServerConfig>> {
         let unusable = |setting: &str, path: &Path, why: &dyn std::fmt::Display| {
             Error::invalid(setting, format!("{}: {why}", path.display()))
-                .hint("it is a file in PEM, as openssl writes it")
+                .hint("the file must be in PEM format, as written by openssl")
         };
         let certificates = |setting: &str, path: &Path| {
             let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
             let read: Vec<_> = read.map_err(|e| unusable(setting, path, &e))?;
             match read.is_empty() {
-                true => Err(unusable(setting, path, &"there is no certificate in it")),
+                true => Err(unusable(setting, path, &"no certificate found in the file")),
                 false => Ok(read),
             }
         };
@@ -90,7 +91,7 @@ impl DockerTcp {
         let clients = Arc::new(Clients::new(clients, provider.clone(), roots));
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|e| Error::internal(format!("TLS cannot be set up: {e}")))?
+            .map_err(|e| Error::internal(format!("cannot set up TLS: {e}")))?
             .with_client_cert_verifier(clients)
             .with_single_cert(chain, key)
             .map_err(|e| unusable("tlskey", &self.key, &e))?;

@@ -41,7 +41,7 @@ pub async fn unused_code(shutdown: CancellationToken) {
         let code = unused_code as fn(_) -> _ as usize;
         for range in maps.iter().flat_map(|maps| clean(maps, code)) {
             if let Err(error) = unmap(&range) {
-                tracing::debug!(%error, "cannot release code from memory");
+                tracing::debug!(%error, "cannot release unused code pages");
                 return;
             }
         }

@@ -80,7 +80,7 @@ impl Authenticator {
             *first = None;
         } else if !is_same(token, &self.token) {
             return Err(
-                Error::permission("the token is not valid, or was used before")
+                Error::permission("the token is invalid or has already been used")
                     .hint("open the address that skep dashboard printed when it started"),
             );
         }
@@ -101,7 +101,7 @@ impl Authenticator {
         let text = |name: &HeaderName| match headers.get(name).map(|value| value.to_str()) {
             None => Ok(None),
             Some(Ok(text)) => Ok(Some(text)),
-            Some(Err(_)) => Err(Error::permission(format!("the header {name} is not text"))),
+            Some(Err(_)) => Err(Error::permission(format!("the {name} header is not valid text"))),
         };
         let host = text(&HOST)?.unwrap_or_default();
         if headers.get_all(HOST).iter().count() != 1 || !self.is_ours(host) {
@@ -117,7 +117,7 @@ impl Authenticator {
             || site.is_some_and(|site| !["same-origin", "none"].contains(&site))
         {
             return Err(Error::permission(
-                "the request comes from a page of another site",
+                "cross-origin requests are not allowed",
             ));
         }
         Ok(())
@@ -160,7 +160,7 @@ pub(super) fn check_json(headers: &HeaderMap) -> Result<()> {
         .and_then(|kind| kind.to_str().ok());
     match kind.map(|kind| kind.split(';').next().unwrap_or_default().trim()) {
         Some("application/json") => Ok(()),
-        _ => Err(Error::invalid("Content-Type", "is not application/json")),
+        _ => Err(Error::invalid("Content-Type", "must be application/json")),
     }
 }
 

@@ -80,7 +80,7 @@ async fn verb(client: &Client, change: Change) -> Result<Verb> {
         Change::Availability { node, availability } => {
             let word = Availability::from_word(&availability).ok_or_else(|| {
                 let words = Availability::all_words();
-                Error::invalid("availability", format!("is none of {words}"))
+                Error::invalid("availability", format!("must be one of {words}"))
             })?;
             let node = client.node(&node).await?;
             let mut spec = node.spec.clone().unwrap_or_default();
@@ -176,7 +176,7 @@ struct Waiting<'a> {
 /// Explains why a service's tasks are, or are not, where they should be.
 pub(super) async fn explain(client: &Client, of: &Of) -> Result<Value> {
     if of.of.is_empty() {
-        return Err(Error::invalid("of", "is empty"));
+        return Err(Error::invalid("of", "must not be empty"));
     }
     let explanation = client.explain(&of.of).await?;
     Ok(json!(why(&explanation)))

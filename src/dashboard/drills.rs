@@ -130,11 +130,11 @@ impl Teller {
             let clients = clients.iter();
             let clients = clients.map(|c| json!({"at": c.at, "call": drill::label(c.call)}));
             tell("clients", clients.collect());
-            tell("step", json!("Clients write and read"));
+            tell("step", json!("Clients are writing and reading"));
         }
         if let Some(at) = self.progress.ended_at() {
             tell("ended", json!(self.ms(at)));
-            tell("step", json!("The leader is gone; checking what it left"));
+            tell("step", json!("The leader is gone; checking for lost writes"));
         }
         let samples = self.progress.samples(self.seen);
         self.seen += samples.len();

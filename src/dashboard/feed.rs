@@ -28,7 +28,7 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<Board>) {
         match follow(&client, &board, &mut seen_ns).await {
             Ok(()) => board.close(),
             Err(error) => {
-                tracing::debug!(%error, "cannot watch the swarm; trying again");
+                tracing::debug!(%error, "cannot watch the swarm; retrying");
                 board.trouble(&error);
                 sleep(RETRY_PAUSE).await;
             }

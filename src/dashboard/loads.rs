@@ -35,7 +35,7 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<Board>) {
             Ok(()) => INTERVAL,
             Err(error) if error.code() == Code::Unsupported => UNKNOWN_INTERVAL,
             Err(error) => {
-                tracing::debug!(%error, "cannot read load figures");
+                tracing::debug!(%error, "cannot read resource usage");
                 INTERVAL
             }
         };

@@ -74,8 +74,8 @@ impl Dashboard {
     /// Listens at `addr`.
     pub async fn bind(client: Client, addr: SocketAddr, mode: Mode) -> Result<Self> {
         let failed = |error: io::Error| {
-            Error::unavailable(format!("cannot listen at {addr}: {error}"))
-                .hint("another address or port may be free")
+            Error::unavailable(format!("cannot listen on {addr}: {error}"))
+                .hint("try another address or port")
         };
         let listener = TcpListener::bind(addr).await.map_err(failed)?;
         let addr = listener.local_addr().map_err(failed)?;
@@ -128,7 +128,7 @@ impl Dashboard {
             let stream = match self.listener.accept().await {
                 Ok((stream, _)) => stream,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a browser's connection");
+                    tracing::warn!(%error, "cannot accept a browser connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -137,7 +137,7 @@ impl Dashboard {
             tokio::spawn(async move {
                 let _slot = slot;
                 if let Err(error) = converse(stream, room).await {
-                    tracing::debug!(%error, "a browser's connection broke");
+                    tracing::debug!(%error, "browser connection failed");
                 }
             });
         }
@@ -175,7 +175,7 @@ impl Room {
             // The page's files need no cookie, because they have no secrets.
             return match head.method {
                 Method::GET => page::file(&path).ok_or_else(|| nothing(&path)),
-                _ => Err(Error::invalid("method", "is not GET")),
+                _ => Err(Error::invalid("method", "must be GET")),
             };
         };
         self.door.check_origin(&head.headers)?;
@@ -185,7 +185,7 @@ impl Room {
             return Ok(answer::stream("text/event-stream", messages));
         }
         if head.method != Method::POST {
-            return Err(Error::invalid("method", "is not POST"));
+            return Err(Error::invalid("method", "must be POST"));
         }
         check_json(&head.headers)?;
         if call == "enter" {
@@ -193,7 +193,7 @@ impl Room {
             let cookie = self.door.enter(&token)?;
             let mut answer = answer::json(&json!({}));
             let cookie = HeaderValue::from_str(&cookie)
-                .map_err(|e| Error::internal(format!("the cookie cannot be set: {e}")))?;
+                .map_err(|e| Error::internal(format!("cannot set the cookie: {e}")))?;
             answer.headers_mut().insert(SET_COOKIE, cookie);
             return Ok(answer);
         }
@@ -211,7 +211,7 @@ impl Room {
             "networks" => return Ok(answer::json(&calls::networks(client).await?)),
             _ if !self.writable => {
                 return Err(Error::permission("this page is read-only")
-                    .hint("skep dashboard without --listen lets its operator change the swarm"));
+                    .hint("to make changes, run skep dashboard without --listen"));
             }
             _ => {}
         }
@@ -228,7 +228,7 @@ impl Room {
 }
 
 fn nothing(path: &str) -> Error {
-    Error::new(Code::NotFound, format!("there is nothing at {path}"))
+    Error::new(Code::NotFound, format!("page not found: {path}"))
 }
 
 /// Reads a JSON body.
@@ -236,8 +236,8 @@ async fn read<T: DeserializeOwned>(body: Incoming) -> Result<T> {
     let whole = Limited::new(body, BODY_BYTES_MAX).collect();
     let whole = tokio::time::timeout(REQUEST_TIMEOUT, whole).await;
     let whole = whole
-        .map_err(|_| Error::new(Code::Timeout, "the request's body does not arrive"))?
+        .map_err(|_| Error::new(Code::Timeout, "timed out reading the request body"))?
         .map_err(|e| Error::invalid("body", format!("cannot be read: {e}")))?;
     serde_json::from_slice(&whole.to_bytes())
-        .map_err(|e| Error::invalid("body", format!("is not as expected: {e}")))
+        .map_err(|e| Error::invalid("body", format!("unexpected content: {e}")))
 }

@@ -86,9 +86,9 @@ impl Shells {
         if self.lock().len() >= SHELLS_MAX {
             return Err(Error::new(
                 Code::Exhausted,
-                format!("{SHELLS_MAX} shells are open already"),
+                format!("too many open shells (limit {SHELLS_MAX})"),
             )
-            .hint("end some of them"));
+            .hint("close some of them"));
         }
         let size = Size {
             columns: wanted.columns,
@@ -126,7 +126,7 @@ impl Shells {
     /// Passes input to a shell.
     pub async fn input(&self, typed: Typed) -> Result<Value> {
         let speaker = self.lock().get(&typed.id).cloned();
-        let speaker = speaker.ok_or_else(|| Error::precondition("this shell has ended"))?;
+        let speaker = speaker.ok_or_else(|| Error::precondition("this shell has exited"))?;
         if let Some(size) = typed.size {
             speaker.size(size.into()).await?;
         }
@@ -174,6 +174,6 @@ mod tests {
     async fn input_for_an_unknown_shell_is_refused() {
         let typed = serde_json::from_str(r#"{"id":"x","input":"ls\r"}"#).unwrap();
         let error = Shells::default().input(typed).await.unwrap_err();
-        assert!(error.message.contains("ended"), "{error}");
+        assert!(error.message.contains("exited"), "{error}");
     }
 }

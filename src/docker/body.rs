@@ -51,7 +51,7 @@ pub(super) async fn whole(mut body: Incoming) -> Result<Vec<u8>, ApiError> {
             Err(_) => {
                 return Err(ApiError::new(
                     StatusCode::REQUEST_TIMEOUT,
-                    format!("no more of the request body arrived for {PIECE_TIMEOUT:?}"),
+                    format!("timed out reading the request body: no data for {PIECE_TIMEOUT:?}"),
                 ));
             }
         };

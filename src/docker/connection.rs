@@ -54,7 +54,7 @@ pub async fn serve(listener: Listener, router: Arc<Router>, shutdown: Cancellati
             accepted = accepted => match accepted {
                 Some((Ok(client), slot)) => (client, slot),
                 Some((Err(error), _)) => {
-                    tracing::warn!(%error, "cannot accept a Docker client; trying again");
+                    tracing::warn!(%error, "cannot accept a Docker client; retrying");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -69,7 +69,7 @@ pub async fn serve(listener: Listener, router: Arc<Router>, shutdown: Cancellati
                 serve_client(client, &router.seen_by(behalf)).await
             };
             if let Err(error) = served.await {
-                tracing::debug!(%error, "the connection of a Docker client broke");
+                tracing::debug!(%error, "Docker client connection failed");
             }
         });
     }

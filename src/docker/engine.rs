@@ -67,7 +67,8 @@ impl Engine {
                     self.socket.display()
                 ))
                 .hint(
-                    "is it running? systemctl start docker; skep daemon --engine says where it is",
+                    "is it running? start it with systemctl start docker, or set its address with \
+                     skep daemon --engine",
                 )
             })
     }
@@ -117,7 +118,7 @@ impl Engine {
             .header(hyper::header::HOST, "docker")
             .header(hyper::header::CONTENT_TYPE, "application/json")
             .body(Full::new(body))
-            .map_err(|e| Error::internal(format!("{target} is no target: {e}")))?;
+            .map_err(|e| Error::internal(format!("invalid request target {target}: {e}")))?;
         // The Tokio task ends with the response, or when the response is dropped.
         tokio::spawn(connection);
         sender.send_request(request).await.map_err(|e| broke(&e))
@@ -126,10 +127,10 @@ impl Engine {
 
 fn guarded() -> Error {
     Error::permission(
-        "this host's own containers, images, volumes and networks are for administrators: whoever \
-         uses the engine controls the host",
+        "only administrators can access this host's own containers, images, volumes and networks: \
+         access to the engine gives full control of the host",
     )
-    .hint("docker service, node, stack, secret and config commands are about the swarm")
+    .hint("use the docker service, node, stack, secret and config commands to work with the swarm")
 }
 
 /// Whether the request only reads the engine's version, settings, events or networks.
@@ -146,14 +147,14 @@ async fn in_time<T>(limit: Duration, answer: impl Future<Output = Result<T>>) ->
     match tokio::time::timeout(limit, answer).await {
         Ok(answer) => answer,
         Err(_) => Err(Error::unavailable(format!(
-            "this host's Docker Engine has not answered for {limit:?}"
+            "this host's Docker Engine did not respond within {limit:?}"
         ))),
     }
 }
 
 fn broke(error: &dyn std::fmt::Display) -> Error {
     Error::unavailable(format!(
-        "the connection to this host's Docker Engine broke: {error}"
+        "lost the connection to this host's Docker Engine: {error}"
     ))
 }
 

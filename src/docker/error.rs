@@ -31,7 +31,7 @@ impl ApiError {
     pub fn unsupported(what: &str) -> Self {
         Self::new(
             StatusCode::NOT_IMPLEMENTED,
-            format!("{what}: this version of Skep does not support that"),
+            format!("{what}: not supported by this version of Skep"),
         )
     }
 

@@ -106,7 +106,8 @@ impl Commands {
             let Some(oldest) = oldest.map(|(id, _)| id.clone()) else {
                 return Err(ApiError::new(
                     StatusCode::TOO_MANY_REQUESTS,
-                    format!("{COMMANDS_MAX} exec commands are running through this API already"),
+                    format!("too many exec commands are running through this API (limit \
+                         {COMMANDS_MAX})"),
                 ));
             };
             instances.by_id.remove(&oldest);

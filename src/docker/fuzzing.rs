@@ -30,7 +30,7 @@ pub(crate) fn request(data: &[u8]) {
         let relayed = httparse::Request::new(&mut fields).parse(&head.for_engine());
         assert!(
             relayed.is_ok_and(|status| status.is_complete()),
-            "the engine cannot read what is relayed to it"
+            "the engine cannot parse the relayed request"
         );
         let (_, query) = head.target().split_once('?').unwrap_or_default();
         let query = Query::of(Some(query));

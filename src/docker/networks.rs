@@ -60,14 +60,14 @@ pub(super) async fn list(call: &Call<'_>) -> ApiResult {
 
 fn value(network: &network::Network) -> Result<Value, ApiError> {
     let written = serde_json::to_value(network);
-    written.map_err(|e| Error::internal(format!("a network cannot be written: {e}")).into())
+    written.map_err(|e| Error::internal(format!("cannot serialise a network: {e}")).into())
 }
 
 pub(super) fn parse_list(body: &[u8]) -> Result<Vec<Value>, ApiError> {
     serde_json::from_slice(body).map_err(|e| {
         ApiError::new(
             StatusCode::BAD_GATEWAY,
-            format!("this host's Docker Engine sent no valid JSON list: {e}"),
+            format!("this host's Docker Engine returned an invalid JSON list: {e}"),
         )
     })
 }

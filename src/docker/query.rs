@@ -106,9 +106,9 @@ impl Query {
         }
         let bad = |why: &str| ApiError::bad(format!("invalid filter: {why}"));
         let Value::Object(keys) =
-            serde_json::from_str(text).map_err(|e| bad(&format!("{text:?} is no JSON: {e}")))?
+            serde_json::from_str(text).map_err(|e| bad(&format!("{text:?} is not valid JSON: {e}")))?
         else {
-            return Err(bad("is no JSON object of lists"));
+            return Err(bad("expected a JSON object of lists"));
         };
         let mut terms = Vec::new();
         for (key, values) in &keys {
@@ -117,14 +117,14 @@ impl Query {
                     for value in values {
                         let value = value
                             .as_str()
-                            .ok_or_else(|| bad(&format!("a value of {key} is no string")))?;
+                            .ok_or_else(|| bad(&format!("the values of {key} must be strings")))?;
                         terms.push(term(key, value));
                     }
                 }
                 Value::Object(values) => {
                     terms.extend(values.keys().map(|value| term(key, value)));
                 }
-                _ => return Err(bad(&format!("the values of {key} are no list"))),
+                _ => return Err(bad(&format!("the values of {key} must be a list"))),
             }
         }
         Ok(terms)

@@ -37,7 +37,7 @@ pub(super) fn json<T: Serialize>(status: StatusCode, value: &T) -> ApiResult {
     let mut body = serde_json::to_vec(value).map_err(|e| {
         ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
-            format!("the response cannot be written as JSON: {e}"),
+            format!("cannot serialise the response as JSON: {e}"),
         )
     })?;
     body.push(b'\n');

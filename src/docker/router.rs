@@ -228,10 +228,10 @@ impl Router {
         let turn = Box::pin(tokio::time::timeout(CALL_TIMEOUT, turn)).await;
         turn.ok().and_then(Result::ok).map(Some).ok_or_else(|| {
             let message = format!(
-                "{} waits for the answers to {READS_MAX} earlier requests, or has not read them",
+                "{} already has {READS_MAX} requests whose responses are pending or unread",
                 peer.node_id
             );
-            Error::new(Code::Exhausted, message).hint("read them, or close their connections")
+            Error::new(Code::Exhausted, message).hint("read those responses, or close their connections")
         })
     }
 

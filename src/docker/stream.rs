@@ -92,7 +92,7 @@ impl Stream {
                 None
             }
             Err(error) => {
-                tracing::debug!(%error, "the connection to a container broke");
+                tracing::debug!(%error, "lost the connection to a container");
                 None
             }
         }
@@ -142,7 +142,7 @@ async fn converse(mut stream: Stream, upgrade: OnUpgrade) {
     let client = match upgrade.await {
         Ok(client) => client,
         Err(error) => {
-            tracing::debug!(%error, "the connection upgrade of a Docker client failed");
+            tracing::debug!(%error, "cannot upgrade a Docker client's connection");
             return;
         }
     };

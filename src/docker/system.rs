@@ -77,7 +77,7 @@ pub(super) async fn info(call: &Call<'_>) -> ApiResult {
     }
     let swarm = json::Info::new(&info, cluster.as_ref());
     let swarm = serde_json::to_value(swarm)
-        .map_err(|e| Error::internal(format!("the swarm cannot be written as JSON: {e}")))?;
+        .map_err(|e| Error::internal(format!("cannot serialise the swarm as JSON: {e}")))?;
     fields.set("Swarm", swarm);
     json(StatusCode::OK, &fields)
 }
@@ -107,7 +107,7 @@ fn parse(body: &[u8]) -> Result<Fields, ApiError> {
     serde_json::from_slice(body).map_err(|e| {
         ApiError::new(
             StatusCode::BAD_GATEWAY,
-            format!("this host's Docker Engine sent no valid JSON object: {e}"),
+            format!("this host's Docker Engine returned an invalid JSON object: {e}"),
         )
     })
 }

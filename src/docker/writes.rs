@@ -82,8 +82,7 @@ pub(super) async fn update_service(call: &Call<'_>, sent: Incoming) -> ApiResult
         "previous-spec" if rollback || call.headers.contains_key(REGISTRY_AUTH) => {}
         "previous-spec" => {
             return Err(ApiError::unsupported(
-                "registryAuthFrom=previous-spec is for a rollback: credentials come with \
-                 X-Registry-Auth",
+                "registryAuthFrom=previous-spec without a rollback or an X-Registry-Auth header",
             ));
         }
         _ => {
@@ -123,7 +122,7 @@ fn set_registry_auth(spec: &mut ServiceSpec, headers: &HeaderMap) -> Result<(), 
     };
     let auth = auth
         .to_str()
-        .map_err(|_| ApiError::bad("X-Registry-Auth is no text in base64"))?;
+        .map_err(|_| ApiError::bad("X-Registry-Auth is not valid base64-encoded text"))?;
     // The credentials are for the main image, and so for every container from its registry.
     let registry = |container: &ContainerSpec| skep_proto::registry::registry(&container.image);
     let main = spec.container().map(registry).filter(|_| !auth.is_empty());

@@ -22,7 +22,7 @@ pub fn plan(nodes: &[Node]) -> Result<Survivors> {
     let leader = managers
         .iter()
         .find(|n| status(n).leader)
-        .ok_or_else(|| Error::precondition("the swarm has no leader to end"))?;
+        .ok_or_else(|| Error::precondition("the swarm has no leader to take down"))?;
     let others: Vec<String> = managers
         .iter()
         .filter(|n| n.id() != leader.id() && status(n).reachability() == Reachability::Reachable)
@@ -31,16 +31,16 @@ pub fn plan(nodes: &[Node]) -> Result<Survivors> {
     let quorum = managers.len() / 2 + 1;
     if others.len() < quorum {
         return Err(Error::precondition(format!(
-            "ending the leader {} would leave {} of {} managers, and {quorum} are needed for a quorum",
+            "taking down the leader {} would leave {} of {} managers, but a quorum needs {quorum}",
             leader.hostname(),
             others.len(),
             managers.len(),
         ))
         .hint(match managers.len() {
-            1 | 2 => "a swarm survives the loss of a manager from three on: \
-                      skep swarm join-token manager, or skep node promote NODE"
+            1 | 2 => "a swarm needs at least three managers to survive losing one: skep swarm \
+                 join-token manager, or skep node promote NODE"
                 .to_owned(),
-            _ => "bring the other managers back first: skep node ls shows which are not healthy"
+            _ => "bring the other managers back first: skep node ls shows which are unhealthy"
                 .to_owned(),
         }));
     }

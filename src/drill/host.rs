@@ -63,7 +63,7 @@ impl HostDrill {
         if tasks.is_empty() {
             let name = node.hostname();
             return Err(
-                Error::precondition(format!("{name} runs no task that could move"))
+                Error::precondition(format!("{name} has no running task that could be rescheduled"))
                     .hint("choose another host: skep node ps NODE shows its tasks"),
             );
         }
@@ -80,7 +80,10 @@ impl HostDrill {
         self.isolate(LEASE).await?;
         let watched = self.watch_loss(patience).await;
         if let Err(error) = self.isolate(Duration::ZERO).await {
-            tracing::warn!(%error, "cannot end the cut, which ends by itself within {LEASE:?}");
+            tracing::warn!(
+                %error,
+                "cannot remove the network partition; it expires within {LEASE:?}"
+            );
         }
         let mut report = watched?;
         let healed_at = Instant::now();
@@ -192,7 +195,7 @@ fn check<'a>(all: &'a [Node], node: &Node) -> Result<&'a str> {
     let quorum = managers().count() / 2 + 1;
     if left < quorum {
         return Err(Error::precondition(format!(
-            "without {name}, {left} managers would be reachable, and {quorum} are needed for a quorum"
+            "without {name}, {left} managers would be reachable, but a quorum needs {quorum}"
         ))
         .hint("choose a worker, or add managers first"));
     }

@@ -195,5 +195,5 @@ pub async fn read_leader(manager: &Manager) -> Result<String> {
             }
             _ => None,
         })
-        .ok_or_else(|| Error::unavailable("no node leads"))
+        .ok_or_else(|| Error::unavailable("the swarm has no leader"))
 }

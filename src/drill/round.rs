@@ -52,11 +52,10 @@ pub(crate) async fn run_round(
     let leader = find(managers, &plan.leader)?;
     if options.mode == Mode::Cut && is_here(&leader.addr) {
         return Err(Error::precondition(format!(
-            "the leader {} is on this host: a partition of its network would cut off the drill as \
-             well",
+            "the leader {} is on this host: partitioning its network would also cut off the drill",
             leader.hostname
         ))
-        .hint("run the drill on another host; a context gives one that is no manager access"));
+        .hint("run the drill on another host; use a context if that host is not a manager"));
     }
     let survivors: Vec<Manager> = managers
         .iter()
@@ -65,7 +64,7 @@ pub(crate) async fn run_round(
         .collect();
     let witness = survivors
         .first()
-        .ok_or_else(|| Error::precondition("no manager survives the leader"))?;
+        .ok_or_else(|| Error::precondition("no other manager would be left without the leader"))?;
     let tasks_before = running(witness).await?;
     let prefix = format!("skep-drill-{:08x}-{round}", rand::random::<u32>());
 
@@ -235,7 +234,7 @@ async fn wait_served(
         }
         if Instant::now() >= deadline {
             return Err(Error::unavailable(format!(
-                "the swarm did not serve all clients again within {patience:?}"
+                "the swarm did not resume serving all clients within {patience:?}"
             ))
             .hint("skep node ls shows which managers are reachable"));
         }
@@ -366,7 +365,7 @@ async fn clean(manager: &Manager, prefix: &str) {
         });
         request.set_timeout(LOOK_TIMEOUT);
         if let Err(error) = manager.control().write(request).await {
-            tracing::warn!(%error, "cannot remove a service of the drill");
+            tracing::warn!(%error, "cannot remove one of the drill's services");
         }
     }
 }

@@ -25,7 +25,7 @@ fn value(name: &str, number: u32, kind: &Kind) -> Value {
         Kind::Uint32 => Value::U32(number),
         Kind::Uint64 => Value::U64(number.into()),
         Kind::Message(inner) => Value::Message(message(inner)),
-        kind => panic!("{name} is a {kind:?}: say here what a value of it is"),
+        kind => panic!("{name} is a {kind:?}: add a sample value for it here"),
     }
 }
 

@@ -95,7 +95,7 @@ pub(crate) enum ConversionError {
     #[error("{0}")]
     Invalid(String),
     /// Feature of Docker Swarm that Skep does not have.
-    #[error("{0}: this version of Skep does not support that")]
+    #[error("{0}: not supported by this version of Skep")]
     Unsupported(&'static str),
 }
 
@@ -159,12 +159,12 @@ pub fn pretty<T: Serialize>(value: &T) -> skep_proto::Result<String> {
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
     value
         .serialize(&mut serializer)
-        .map_err(|e| skep_proto::Error::internal(format!("cannot be written as JSON: {e}")))?;
+        .map_err(|e| skep_proto::Error::internal(format!("cannot serialise as JSON: {e}")))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Converts to a JSON value.
 pub fn value<T: Serialize>(value: &T) -> skep_proto::Result<serde_json::Value> {
     serde_json::to_value(value)
-        .map_err(|e| skep_proto::Error::internal(format!("cannot be written as JSON: {e}")))
+        .map_err(|e| skep_proto::Error::internal(format!("cannot serialise as JSON: {e}")))
 }

@@ -271,7 +271,7 @@ impl TryFrom<NetworkSpec> for v1::NetworkSpec {
     fn try_from(wanted: NetworkSpec) -> Result<Self, ConversionError> {
         if wanted.config_only || !wanted.config_from.network.is_empty() {
             return Err(ConversionError::Unsupported(
-                "ConfigOnly and ConfigFrom for networks of the swarm",
+                "ConfigOnly and ConfigFrom for swarm networks",
             ));
         }
         if wanted.ipv4 == Some(false) {
@@ -280,7 +280,7 @@ impl TryFrom<NetworkSpec> for v1::NetworkSpec {
         let ipam = wanted.ipam;
         if !["", "default"].contains(&ipam.driver.as_str()) {
             return Err(ConversionError::Unsupported(
-                "the managers give the addresses themselves",
+                "custom IPAM drivers (the managers assign addresses)",
             ));
         }
         let subnets = ipam.config.into_iter().map(|subnet| v1::Subnet {

@@ -138,7 +138,7 @@ pub(super) fn word<T: Words>(text: &str, what: &str) -> Result<Option<T>, Conver
     let value = T::from_word(text);
     value.map(Some).ok_or_else(|| {
         ConversionError::invalid(format!(
-            "invalid {what}: {text:?} (it can be {})",
+            "invalid {what}: {text:?} (expected {})",
             T::all_words()
         ))
     })

@@ -101,7 +101,7 @@ impl TryFrom<Privileges> for v1::Privileges {
                 }
             };
             let profile = STANDARD.decode(&s.profile).map_err(|e| {
-                ConversionError::invalid(format!("invalid seccomp profile: no base64: {e}"))
+                ConversionError::invalid(format!("invalid seccomp profile: not valid base64: {e}"))
             })?;
             Ok(v1::Seccomp {
                 mode: mode.into(),

@@ -335,7 +335,7 @@ fn tasks(swarm: &Swarm, row: &Row) -> (Tone, String) {
 fn note(swarm: &Swarm, row: &Row) -> (Tone, String) {
     match row {
         Row::Host(host) if host.is_unreachable => {
-            (Tone::Bad, "other managers do not reach it".to_owned())
+            (Tone::Bad, "unreachable from other managers".to_owned())
         }
         Row::Host(host) => (Tone::Warning, host.message.clone()),
         Row::Service(service) if !service.update.is_empty() => {

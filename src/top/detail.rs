@@ -93,7 +93,7 @@ impl Detail {
                 Some(task) => facts(swarm, task, width, now_ns),
                 None => vec![Line::new(
                     Tone::Warning,
-                    "This task is gone. Esc goes back.",
+                    "This task no longer exists. Press Esc to go back.",
                 )],
             },
         };
@@ -101,7 +101,7 @@ impl Detail {
         lines.truncate((height / 2).max(1));
         let title = match self.back {
             0 => "─ log ".to_owned(),
-            back => format!("─ log, {back} later lines: End follows "),
+            back => format!("─ log, {back} newer lines: End to follow "),
         };
         let rule = "─".repeat(width.saturating_sub(super::line::width(&title)));
         lines.push(Line::new(Tone::Quiet, &(title + &rule)));
@@ -112,7 +112,7 @@ impl Detail {
     /// Returns the last log lines that fit, wrapped.
     fn tail(&self, width: usize, height: usize) -> Vec<Line> {
         if self.log.is_empty() {
-            return vec![Line::new(Tone::Quiet, "No lines yet.")];
+            return vec![Line::new(Tone::Quiet, "No log lines yet.")];
         }
         let has_names = matches!(self.about, About::Service(_));
         let mut lines: VecDeque<Line> = VecDeque::new();

@@ -111,7 +111,7 @@ async fn send(
         Err(error) if matches!(error.code(), Code::NotFound | Code::Unsupported) => false,
         // The error is only logged, because the stream of events reports the failure to the user.
         Err(error) => {
-            tracing::debug!(%error, "the load is not known");
+            tracing::debug!(%error, "cannot read resource usage");
             false
         }
     }

@@ -211,7 +211,7 @@ impl List {
         }
         if self.rows.is_empty() {
             let text = match (self.filter.as_str(), &self.of) {
-                ("", Of::Services) => "No services: skep service create makes one.",
+                ("", Of::Services) => "No services. Create one with skep service create.",
                 ("", _) => "None.",
                 _ => "Nothing matches the filter.",
             };

@@ -73,7 +73,7 @@ fn read(names: &mut BTreeMap<String, String>, response: LogsResponse) -> Vec<Log
         }
         Some(Item::Gap(gap)) => {
             vec![note(format!(
-                "lines of {} are missing: {}",
+                "log lines from {} are missing: {}",
                 gap.hostname, gap.reason
             ))]
         }

@@ -57,7 +57,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
         load,
         log: None,
     };
-    let terminal = |error: std::io::Error| Error::internal(format!("the terminal: {error}"));
+    let terminal = |error: std::io::Error| Error::internal(format!("terminal error: {error}"));
     let mut full = Full::enter(ui).map_err(terminal)?;
     let mut events = full.events();
     let mut ends = [
@@ -151,7 +151,7 @@ impl Session {
             let verb = Verb::ScaleService(ScaleService { service, replicas });
             let result = match client.write(verb).await {
                 Ok(response) if response.warnings.is_empty() => {
-                    News::Done(format!("Scales to {replicas}."))
+                    News::Done(format!("Scaling to {replicas}."))
                 }
                 Ok(response) => News::Refused(
                     crate::terms::Terms::flags([]).warning("", &response.warnings.join("; ")),

@@ -168,7 +168,7 @@ impl Screen {
                 let (of, name) = (Of::TasksOfService(service.id.clone()), service.name.clone());
                 self.inside = vec![Place::List(Box::new(List::new(of)), name)];
             }
-            None => self.message = Some((Tone::Bad, format!("There is no service {wanted}."))),
+            None => self.message = Some((Tone::Bad, format!("Service {wanted} not found."))),
         }
     }
 
@@ -356,7 +356,7 @@ impl Screen {
         };
         if service.mode != "replicated" {
             let text = format!(
-                "{} is {}: only replicated services scale",
+                "{} is {}: only replicated services can be scaled",
                 service.name, service.mode
             );
             self.message = Some((Tone::Warning, text));
@@ -382,7 +382,7 @@ impl Screen {
         let swarm = &self.swarm;
         let body = match (&self.mode, self.inside.last_mut()) {
             (Mode::Help, _) => help(),
-            _ if !self.has_data => vec![Line::new(Tone::Quiet, "Reading the swarm…")],
+            _ if !self.has_data => vec![Line::new(Tone::Quiet, "Loading the swarm…")],
             (_, Some(Place::Detail(detail))) => detail.draw(swarm, size, now_ns),
             (_, Some(Place::List(list, _))) => {
                 list.update(swarm);
@@ -481,7 +481,7 @@ impl Screen {
         let is_detail = self.detail().is_some();
         let keys = match (&self.mode, is_detail) {
             (Mode::Help, _) => "any key: back",
-            (Mode::Filter, _) => "Enter: keep the filter  Esc: drop it",
+            (Mode::Filter, _) => "Enter: keep the filter  Esc: clear it",
             (_, true) => "Esc: back  arrows: scroll  s: scale  ?: help  q: quit",
             (_, false) => "Enter: open  l: log  /: filter  < >: sort  s: scale  ?: help  q: quit",
         };
@@ -492,7 +492,7 @@ impl Screen {
 fn help() -> Vec<Line> {
     let keys = [
         ("1 2 3, Tab", "services, hosts, tasks"),
-        ("arrows, PgUp, PgDn", "choose; scroll a log"),
+        ("arrows, PgUp, PgDn", "select; scroll a log"),
         (
             "Enter",
             "tasks of a service or host; details and log of a task",
@@ -504,7 +504,7 @@ fn help() -> Vec<Line> {
         ("n c m t", "sort by name, CPU, memory, number of tasks"),
         ("r", "reverse the order"),
         ("s", "scale the service"),
-        ("Ctrl-L", "draw again"),
+        ("Ctrl-L", "redraw the screen"),
         ("Ctrl-Z, q", "suspend, quit"),
     ];
     let most = keys.iter().map(|(key, _)| width(key)).max().unwrap_or(0);
@@ -515,8 +515,8 @@ fn help() -> Vec<Line> {
     };
     let mut lines: Vec<Line> = keys.iter().map(line).collect();
     for note in [
-        "CPU: 100 % is one CPU, for hosts all of theirs.",
-        "A character of a curve is 15 seconds.",
+        "CPU: 100 % is one CPU; for hosts, all their CPUs.",
+        "Each character of a curve covers 15 seconds.",
     ] {
         lines.push(Line::new(Tone::Quiet, note));
     }

@@ -88,10 +88,10 @@ impl<'a> Care<'a> {
             if used.service_id.is_empty() {
                 if used.running {
                     return Err(Error::precondition(format!(
-                        "{} uses the volume, and is no task of the swarm",
+                        "container {} is using the volume and is not a swarm task",
                         used.container_name
                     ))
-                    .hint("stop that container yourself"));
+                    .hint("stop that container manually"));
                 }
                 continue;
             }
@@ -120,7 +120,7 @@ impl<'a> Care<'a> {
                     return Ok(());
                 }
                 if Instant::now() > deadline {
-                    return Err(Error::new(Code::Timeout, "the tasks do not stop"));
+                    return Err(Error::new(Code::Timeout, "timed out waiting for the tasks to stop"));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -170,8 +170,8 @@ impl<'a> Care<'a> {
             .filter(is_its);
         let task = tasks.next().map(|used| used.task_id.clone());
         task.ok_or_else(|| {
-            Error::precondition("no task that uses the volume runs, so no command can run in it")
-                .hint("leave out --before and --after, or start its service")
+            Error::precondition("cannot run the command: no running task uses the volume")
+                .hint("omit --before and --after, or start the volume's service")
         })
     }
 
@@ -191,7 +191,7 @@ impl<'a> Care<'a> {
             let task = self.task()?;
             execute(self.client, said, &task, &command).await?;
         }
-        released.map_err(|error| error.hint("the tasks start again by themselves within a minute"))
+        released.map_err(|error| error.hint("the tasks restart automatically within a minute"))
     }
 
     async fn until_running(&mut self) -> Result<()> {
@@ -207,7 +207,7 @@ impl<'a> Care<'a> {
             if Instant::now() > deadline {
                 return Err(Error::new(
                     Code::Timeout,
-                    "no task runs again, so the command after the copy was not run",
+                    "no task restarted in time, so the post-copy command was not run",
                 ));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -232,7 +232,7 @@ async fn execute(
         let left = deadline.saturating_duration_since(Instant::now());
         let next = tokio::time::timeout(left, line.from.next()).await;
         let late = |_| {
-            let text = format!("the command has not ended after {COMMAND_TIMEOUT:?}: {command}");
+            let text = format!("the command timed out after {COMMAND_TIMEOUT:?}: {command}");
             Error::new(Code::Timeout, text)
         };
         match next.map_err(late)?? {

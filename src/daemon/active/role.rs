@@ -38,7 +38,7 @@ impl Active {
                 if !self.is_let_go(&manager).await {
                     return Ok(());
                 }
-                tracing::info!("the Raft group has removed this manager: joining it again");
+                tracing::info!("this manager was removed from the Raft group; rejoining");
                 drop(manager);
                 self.demote().await?;
                 self.promote().await
@@ -58,7 +58,10 @@ impl Active {
         match manager.is_let_go(&peers(&managers)).await {
             Ok(let_go) => let_go,
             Err(error) => {
-                tracing::debug!(%error, "cannot ask whether this node is still in the Raft group");
+                tracing::debug!(
+                    %error,
+                    "cannot check whether this node is still in the Raft group"
+                );
                 false
             }
         }
@@ -82,7 +85,7 @@ impl Active {
         self.remember(|node| node.raft_member = true)?;
         self.set_manager(Some(manager));
         self.follow_node_key()?;
-        tracing::info!("this node is a manager now");
+        tracing::info!("this node is now a manager");
         Ok(())
     }
 
@@ -102,7 +105,7 @@ impl Active {
         remove_raft(&self.host)?;
         self.host.keys().remove(self.host.data())?;
         self.set_failure(None);
-        tracing::info!("this node is a worker now");
+        tracing::info!("this node is now a worker");
         Ok(())
     }
 
@@ -134,7 +137,7 @@ impl Active {
         let manager = opened.inspect_err(|error| self.set_failure(Some(error.clone())))?;
         self.set_manager(Some(manager));
         self.set_failure(None);
-        tracing::info!("this node's manager runs again");
+        tracing::info!("this node's manager is running again");
         Ok(())
     }
 }
@@ -157,7 +160,7 @@ pub(super) async fn follow_roles(active: Arc<Active>) {
                 error = active.manager_failed() => active.close(error).await,
             },
             Err(error) => {
-                tracing::warn!(%error, ?wanted, "this node cannot take its role yet; trying again");
+                tracing::warn!(%error, ?wanted, "cannot switch this node's role yet; retrying");
             }
         }
         let mut pause = ROLE_PAUSE;
@@ -182,7 +185,7 @@ pub(super) async fn open_manager(
     force_new_cluster: bool,
 ) -> Result<Arc<Manager>> {
     let listen = node.listen_addr.parse().map_err(|_| {
-        Error::precondition(format!("{} is no address to listen on", node.listen_addr))
+        Error::precondition(format!("{} is not a valid listen address", node.listen_addr))
     })?;
     let (end, ends) = mpsc::channel(1);
     let manager = Manager::start(manager::Config {

@@ -33,7 +33,7 @@ impl Drop for Group {
         if let Some(id) = id
             && let Err(error) = killpg(Pid::from_raw(id), Signal::SIGKILL)
         {
-            tracing::warn!(%error, "cannot end the command of a backup");
+            tracing::warn!(%error, "cannot kill the backup command");
         }
     }
 }
@@ -64,8 +64,8 @@ pub(super) async fn run(
     place: OwnedSemaphorePermit,
 ) -> Result<u64> {
     let cannot = |error: io::Error| {
-        Error::precondition(format!("cannot run the command of the backup: {error}"))
-            .hint("sh runs it, as the user of the daemon")
+        Error::precondition(format!("cannot run the backup command: {error}"))
+            .hint("the command is run by sh, as the daemon's user")
     };
     let child = Command::new("sh")
         .args(["-c", command])
@@ -78,7 +78,7 @@ pub(super) async fn run(
     let mut child = child.map_err(cannot)?;
     let (input, errors) = (child.stdin.take(), child.stderr.take());
     let (Some(input), Some(errors)) = (input, errors) else {
-        return Err(Error::internal("the command has no input"));
+        return Err(Error::internal("the command has no standard input"));
     };
     let input = File::from(input.into_owned_fd().map_err(cannot)?);
     // Keeps the input open until the command is killed, if it is: it must not take a part of a
@@ -95,13 +95,13 @@ pub(super) async fn run(
             is_unread: &is_unread,
         };
         let written = content.write(input, |error| {
-            Error::precondition(format!("the command does not read the backup: {error}"))
+            Error::precondition(format!("cannot write the backup to the command: {error}"))
         });
         (written.map(|(_, bytes)| bytes), is_unread.get())
     });
     let (written, is_unread) = written
         .await
-        .map_err(|error| Error::internal(format!("the backup was not written: {error}")))?;
+        .map_err(|error| Error::internal(format!("failed to write the backup: {error}")))?;
     if written.is_err() && !is_unread {
         return written;
     }
@@ -109,8 +109,8 @@ pub(super) async fn run(
     let status = group.0.wait().await.map_err(cannot)?;
     if status.success() {
         return written.map_err(|_| {
-            Error::precondition("the command ended before it had read the whole backup")
-                .hint("it has to read its standard input to the end")
+            Error::precondition("the command exited before reading the whole backup")
+                .hint("the command must read its standard input to the end")
         });
     }
     let said = tokio::time::timeout(ERRORS_TIMEOUT, errors).await;
@@ -121,13 +121,13 @@ pub(super) async fn run(
 fn failed(status: ExitStatus, said: &str) -> Error {
     let how = match status.code() {
         Some(code) => format!("the command failed with exit status {code}"),
-        None => format!("the command was ended: {status}"),
+        None => format!("the command was terminated: {status}"),
     };
     let error = match said {
         "" => Error::precondition(how),
         said => Error::precondition(format!("{how}: {said}")),
     };
-    error.hint("run it by hand on that host, with a file as its input")
+    error.hint("run it manually on that host, with a file as its input")
 }
 
 /// Returns the end of the command's error output, in one line.

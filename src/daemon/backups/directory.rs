@@ -22,11 +22,11 @@ pub(super) fn write(
     if !folder.is_dir() {
         // Not created, because it may be the mount point of a disk that is missing.
         return Err(Error::precondition(format!(
-            "there is no directory {} on this host",
+            "directory {} does not exist on this host",
             folder.display()
         ))
         .hint(
-            "create or mount it on every manager, or name another one: skep swarm update \
+            "create or mount it on every manager, or choose another one: skep swarm update \
              --backup-to DIRECTORY",
         ));
     }

@@ -62,8 +62,8 @@ impl Scheduled {
     ) -> BoxFuture<'_, Result<u64>> {
         Box::pin(async move {
             let place = self.place.clone().try_acquire_owned().map_err(|_| {
-                Error::precondition("the backup before it still waits for the disk")
-                    .hint("does the disk answer on that host?")
+                Error::precondition("the previous backup is still waiting for the disk")
+                    .hint("check that the disk on that host is responding")
             })?;
             let stop = CancellationToken::new();
             let _stops = stop.clone().drop_guard();
@@ -83,7 +83,7 @@ impl Scheduled {
             });
             written
                 .await
-                .map_err(|error| Error::internal(format!("the backup was not written: {error}")))?
+                .map_err(|error| Error::internal(format!("failed to write the backup: {error}")))?
         })
     }
 }
@@ -94,7 +94,7 @@ fn lock(schedule: &BackupSchedule) -> Result<Lock> {
     if keys.is_empty() {
         return Err(Error::invalid(
             "recipients",
-            "is empty: nobody could open it",
+            "must not be empty, or the backup could not be decrypted",
         ));
     }
     Ok(Lock::Recipients(keys))
@@ -124,8 +124,8 @@ impl Content {
         }
         let complete = self.decoder.as_ref().map_or(Ok(()), Decoder::finish);
         complete.map_err(|_| {
-            Error::unavailable("it took no more data for a minute, and was given up")
-                .hint("does the disk or the command hang on that host?")
+            Error::unavailable("backup aborted: the destination accepted no data for a minute")
+                .hint("check that host for a hung disk or backup command")
         })?;
         let counted = sealing.finish().map_err(|e| failed(&e))?;
         Ok((counted.to, counted.bytes))
@@ -136,7 +136,7 @@ impl Content {
         self.runtime.block_on(async {
             tokio::select! {
                 biased;
-                () = stop.cancelled() => Err(Error::unavailable("the backup was given up")),
+                () = stop.cancelled() => Err(Error::unavailable("the backup was aborted")),
                 part = parts.next() => part.transpose(),
             }
         })

@@ -84,7 +84,7 @@ async fn files_are_complete_and_replace_only_their_own_kind() {
         .write(due(&key, &missing, "", 6))
         .await
         .unwrap_err();
-    assert!(error.message.contains("no directory"), "{error}");
+    assert!(error.message.contains("does not exist"), "{error}");
     assert!(!missing.exists());
 }
 

@@ -73,7 +73,7 @@ impl VolumeDestination for ScheduledVolumes {
                     (written.unwrap_or_else(|_| Err(stuck())), read)
                 }
             };
-            let ended = |error| Error::internal(format!("the volume was not read: {error}"));
+            let ended = |error| Error::internal(format!("failed to read the volume: {error}"));
             let warning = read.map_err(ended)??;
             let bytes = written?;
             Ok(Written { bytes, warning })
@@ -85,9 +85,9 @@ fn stuck() -> Error {
     let minutes = SILENCE_MAX.as_secs() / 60;
     Error::new(
         Code::Timeout,
-        format!("nothing was written for {minutes} minutes, and it was given up"),
+        format!("backup aborted: no data written for {minutes} minutes"),
     )
-    .hint("does the disk or the command hang on that host?")
+    .hint("check that host for a hung disk or backup command")
 }
 
 /// Returns the content as a stream, whose first chunk begins the copy: tasks do not stop for a
@@ -105,7 +105,7 @@ pub(super) fn parts(
             Some(Some(data)) => Some((Ok(BackupPart { data }), (None, Some(pieces)))),
             Some(None) => None,
             None => Some((
-                Err(Error::unavailable("the volume was not read to its end")),
+                Err(Error::unavailable("the volume was only partly read")),
                 (None, None),
             )),
         }
@@ -131,7 +131,7 @@ async fn read(
     let held = client.volume(&reference, false).await;
     let held = held.map_err(|error| match error.code() {
         Code::NotFound => Error {
-            message: format!("volume {} is missing, or its node is away", copy.volume),
+            message: format!("volume {} is missing, or its node is unreachable", copy.volume),
             ..error
         },
         _ => error,
@@ -140,7 +140,7 @@ async fn read(
     let is_plain = held.volume.driver == "local" && held.volume.options.is_empty();
     if copy.settings.stop && !is_plain {
         let text = "the volume is mounted only while a container uses it";
-        return Err(Error::precondition(text).hint("back it up without stop"));
+        return Err(Error::precondition(text).hint("back it up without the stop option"));
     }
     let command = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     let measures = Measures {
@@ -164,7 +164,7 @@ async fn read(
     };
     let copied = tokio::select! {
         copied = copied => copied,
-        () = stop.cancelled() => Err(Error::unavailable("the backup was given up")),
+        () = stop.cancelled() => Err(Error::unavailable("the backup was aborted")),
     };
     if copied.is_ok() {
         // The file is complete, whatever becomes of the tasks.
@@ -197,7 +197,7 @@ async fn carry(
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, line.from.next()).await;
         let next =
-            next.map_err(|_| Error::new(Code::Timeout, "the node sends nothing any more"))?;
+            next.map_err(|_| Error::new(Code::Timeout, "the node stopped sending data"))?;
         match next? {
             ContainerMessage::End(_) => return Ok(String::from_utf8_lossy(&notes).into_owned()),
             ContainerMessage::Data(data) if data.stderr => notes.extend_from_slice(&data.data),
@@ -230,7 +230,7 @@ impl Said {
         match text.as_str() {
             "" => error,
             text => Error {
-                message: format!("{}; it said: {text}", error.message),
+                message: format!("{}; output: {text}", error.message),
                 ..error
             },
         }

@@ -80,7 +80,7 @@ impl Link {
         let read = fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
         read.map_err(|error: io::Error| match error.kind() {
             ErrorKind::NotFound => Error::precondition(format!(
-                "no daemon at {} serves Docker's API",
+                "no daemon at {} is serving the Docker API",
                 local.display()
             ))
             .hint("start or restart the daemon, without docker-socket = \"off\""),
@@ -128,19 +128,19 @@ impl Link {
         let (path, configured) = (self.path.display(), self.engine.display());
         if self.engine.ends_with(DISPLACED_NAME) {
             return Err(Error::precondition(format!(
-                "the link needs the name of the engine's socket {configured} for itself"
+                "the engine's socket {configured} has a name that is reserved for the link"
             ))
-            .hint("give the engine's socket another name"));
+            .hint("rename the engine's socket"));
         }
         let Some(engine) = socket_at(&self.engine()) else {
             return Err(
-                Error::precondition(format!("there is no Docker Engine at {configured}"))
+                Error::precondition(format!("no Docker Engine found at {configured}"))
                     .hint("start it: systemctl start docker"),
             );
         };
         match socket_at(&direct_path(&self.path)) {
             Some(found) if !is_same_file(&found, &engine) => Err(Error::precondition(format!(
-                "{path} is another socket than that of this node's engine, {configured}"
+                "{path} is not the socket of this node's engine, {configured}"
             ))
             .hint("leave it as it is and set DOCKER_HOST, or remove it if it is not in use")),
             _ => Ok(()),
@@ -249,7 +249,7 @@ mod tests {
             link.create()
                 .unwrap_err()
                 .message
-                .contains("another socket")
+                .contains("is not the socket of")
         );
         assert_reaches(link.path(), &other);
     }

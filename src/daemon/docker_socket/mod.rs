@@ -69,7 +69,10 @@ pub(super) async fn start(
     if settings.docker_socket.is_some()
         && let Err(error) = stand_ins.open(&settings.socket, shutdown.clone()).await
     {
-        tracing::warn!(%error, "tasks that mount Docker's socket get the engine without the swarm");
+        tracing::warn!(
+            %error,
+            "tasks that mount the Docker socket will reach only the engine, not the swarm"
+        );
     }
     stand_ins.check().await;
     let remounter = remount::Remounter::new(settings, stand_ins.for_tasks.clone());
@@ -167,7 +170,10 @@ impl StandIns {
         }
         if !self.link.exists() {
             self.link.create()?;
-            tracing::info!(path = %self.link.path().display(), "linked to the swarm");
+            tracing::info!(
+                path = %self.link.path().display(),
+                "linked the Docker socket to the swarm"
+            );
             self.changed.send_replace(());
         }
         Ok(())
@@ -185,7 +191,7 @@ impl StandIns {
     fn report(&mut self, result: Result<()>) {
         let problem = result.err().map(|error| error.to_string());
         if let Some(error) = problem.as_ref().filter(|_| problem != self.problem) {
-            tracing::warn!(%error, "cannot change the link at Docker's default socket");
+            tracing::warn!(%error, "cannot update the link at the default Docker socket");
         }
         self.problem = problem;
     }

@@ -33,7 +33,7 @@ pub(super) async fn remount(id: &str, pid: u64, socket: SocketMount) -> io::Resu
     };
     // The pid may have been reused, or be one of another pid namespace.
     if !fs::read_to_string(format!("/proc/{pid}/cgroup"))?.contains(id) {
-        return Err(io::Error::other("the daemon cannot see its process"));
+        return Err(io::Error::other("the container's process is not visible to the daemon"));
     }
     // A thread of its own, because it stays in the container's namespace until it ends.
     let (sender, result) = tokio::sync::oneshot::channel();
@@ -59,7 +59,7 @@ fn replace(namespace: &File, socket: &SocketMount) -> io::Result<bool> {
     // A daemon was killed between the two steps below.
     let is_mount_point = old.is_file() && old.len() == 0;
     if !(old.file_type().is_socket() || is_removed_folder || is_mount_point) {
-        return Err(io::Error::other("the container has no socket there"));
+        return Err(io::Error::other("the mount target in the container is not a socket"));
     }
     // Nothing can be mounted on a deleted file, so the old mount goes first. A socket in a mounted folder
     // may be no mount of its own.

@@ -165,7 +165,7 @@ impl Remounter {
         let response = self.engine.ask(Method::GET, path).await?;
         serde_json::from_slice(response.body()).map_err(|error| {
             let status = response.status();
-            Error::unavailable(format!("the engine answered {path} with {status}: {error}"))
+            Error::unavailable(format!("the engine returned {status} for {path}: {error}"))
         })
     }
 }

@@ -185,7 +185,7 @@ fn machine(page: &mut Page, host: &HostLoad) {
     let mut stalled = page.family(
         "skep_host_stalled_seconds",
         Kind::Counter,
-        "Time for which processes waited for a resource: some of them, or all at once.",
+        "Time that some or all processes were stalled waiting for a resource.",
     );
     for (resource, who, ns) in [
         ("cpu", "some", pressure.cpu_some_ns),
@@ -220,13 +220,13 @@ const OF_PORTS: &[OfPort] = &[
     (
         "skep_service_receive_bytes",
         Kind::Counter,
-        "Bytes from clients to a service, over this host's connections.",
+        "Bytes sent from clients to a service through this host.",
         |port| port.received_bytes,
     ),
     (
         "skep_service_transmit_bytes",
         Kind::Counter,
-        "Bytes from a service to clients, over this host's connections.",
+        "Bytes sent from a service to clients through this host.",
         |port| port.sent_bytes,
     ),
 ];

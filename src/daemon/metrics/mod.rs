@@ -38,9 +38,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Listens at the configured address.
 pub async fn bind(addr: SocketAddr) -> Result<TcpListener> {
     TcpListener::bind(addr).await.map_err(|error| {
-        Error::precondition(format!("cannot listen at {addr}: {error}"))
+        Error::precondition(format!("cannot listen on {addr}: {error}"))
             .at("metrics-addr")
-            .hint("name an address of this host and a port that is free")
+            .hint("specify a local address and a free port")
     })
 }
 
@@ -62,7 +62,7 @@ pub async fn serve(listener: TcpListener, host: Arc<Host>, shutdown: Cancellatio
                     });
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "cannot accept a connection for metrics");
+                    tracing::debug!(%error, "cannot accept a metrics connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -81,7 +81,7 @@ async fn talk(stream: TcpStream, host: Arc<Host>) {
         .header_read_timeout(HEAD_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
     if let Err(error) = talked.await {
-        tracing::debug!(%error, "a connection for metrics broke");
+        tracing::debug!(%error, "metrics connection failed");
     }
 }
 
@@ -95,7 +95,7 @@ async fn answer(request: &Request<Incoming>, host: Arc<Host>) -> Response<Full<B
         return refuse(StatusCode::NOT_FOUND, "metrics are at /metrics\n");
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let mut refusal = refuse(StatusCode::METHOD_NOT_ALLOWED, "metrics can only be read\n");
+        let mut refusal = refuse(StatusCode::METHOD_NOT_ALLOWED, "metrics are read-only\n");
         let allowed = hyper::header::HeaderValue::from_static("GET, HEAD");
         refusal.headers_mut().insert(ALLOW, allowed);
         return refusal;
@@ -106,7 +106,7 @@ async fn answer(request: &Request<Incoming>, host: Arc<Host>) -> Response<Full<B
     let Ok(text) = tokio::task::spawn_blocking(move || write(&host, format)).await else {
         return refuse(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "the metrics could not be read\n",
+            "failed to collect metrics\n",
         );
     };
     let mut response = Response::new(Full::from(text));

@@ -15,12 +15,12 @@ pub fn write(page: &mut Page, info: &InfoResponse, has_failed: bool) {
     let flag = |is: bool| f64::from(u8::from(is));
     page.gauge(
         "skep_engine_up",
-        "Whether the host's Docker Engine answers: 1, or 0.",
+        "Whether the host's Docker Engine is responding (1) or not (0).",
         flag(info.engine_error.is_empty()),
     );
     page.gauge(
         "skep_tasks_running",
-        "Tasks that run on this host.",
+        "Number of tasks running on this host.",
         info.tasks_here as f64,
     );
     page.gauge(
@@ -30,12 +30,12 @@ pub fn write(page: &mut Page, info: &InfoResponse, has_failed: bool) {
     );
     page.gauge(
         "skep_manager",
-        "Whether this node is a manager: 1, or 0.",
+        "Whether this node is a manager (1) or not (0).",
         flag(info.manager || has_failed),
     );
     page.gauge(
         "skep_manager_failed",
-        "Whether this node's manager is stopped because its store failed: 1, or 0.",
+        "Whether this node's manager is stopped because its store failed (1) or not (0).",
         flag(has_failed),
     );
 }
@@ -47,22 +47,22 @@ pub fn write_manager(page: &mut Page, manager: &Manager, store_bytes: u64) {
     for (name, help, value) in [
         (
             "skep_raft_term",
-            "Raft's term: it goes up with every election.",
+            "Current Raft term, which increases with every election.",
             info.term as f64,
         ),
         (
             "skep_raft_leader",
-            "Whether this manager leads: 1, or 0.",
+            "Whether this manager is the leader (1) or not (0).",
             f64::from(u8::from(info.leader)),
         ),
         (
             "skep_raft_voters",
-            "Managers that vote.",
+            "Number of voting managers.",
             voters.len() as f64,
         ),
         (
             "skep_raft_voters_reachable",
-            "Managers that vote and are healthy.",
+            "Number of healthy voting managers.",
             healthy as f64,
         ),
         (
@@ -93,7 +93,7 @@ pub fn write_manager(page: &mut Page, manager: &Manager, store_bytes: u64) {
     let mut family = page.family(
         "skep_raft_commit_duration_seconds",
         Kind::Histogram,
-        "Time from proposing a change to its application, on the leader.",
+        "Time from proposing a change to applying it, on the leader.",
     );
     family.histogram(&up_to, commits.count, commits.sum.as_secs_f64());
 }
@@ -103,7 +103,8 @@ fn write_health(page: &mut Page, manager: &Manager) {
     let mut family = page.family(
         "skep_raft_manager_healthy",
         Kind::Gauge,
-        "Whether a quorum can count on a manager: 1, or 0 with the problem.",
+        "Whether a manager is healthy enough for the quorum (1) or not (0, labelled with the \
+         problem).",
     );
     for node in world.managers() {
         let Some(status) = &node.manager else {

@@ -100,27 +100,27 @@ pub fn write(page: &mut Page, world: &World) {
     for (name, help, value) in [
         (
             "skep_service_tasks_wanted",
-            "Tasks that a service should have.",
+            "Desired number of tasks of a service.",
             (|tally| tally.wanted) as fn(&Tally) -> u64,
         ),
         (
             "skep_service_tasks_running",
-            "Tasks of a service that run.",
+            "Number of running tasks of a service.",
             |tally| tally.running,
         ),
         (
             "skep_service_tasks_starting",
-            "Tasks of a service that are on their way to run.",
+            "Number of starting tasks of a service.",
             |tally| tally.starting,
         ),
         (
             "skep_service_tasks_failed",
-            "Tasks of a service that have failed and are not replaced yet.",
+            "Number of failed tasks of a service that have not been replaced yet.",
             |tally| tally.failed,
         ),
         (
             "skep_service_failures_in_a_row",
-            "Most consecutive failures of one of a service's tasks.",
+            "Highest number of consecutive failures among a service's tasks.",
             |tally| tally.failures,
         ),
     ] {
@@ -133,7 +133,7 @@ pub fn write(page: &mut Page, world: &World) {
     let mut family = page.family(
         "skep_service_tasks_waiting",
         Kind::Gauge,
-        "Tasks of a service that wait for a node, by what most nodes lack.",
+        "Number of pending tasks of a service, by the most common reason for rejecting a node.",
     );
     for (service, stack, tally) in &tallies {
         for (reason, count) in &tally.waiting {
@@ -150,7 +150,7 @@ pub fn write(page: &mut Page, world: &World) {
     let mut family = page.family(
         "skep_service_update_state",
         Kind::Gauge,
-        "State of a service's newest update: 1 for the present one.",
+        "State of a service's latest update: 1 for the current state.",
     );
     for (service, stack, _) in &tallies {
         if let Some(update) = &service.update_status {
@@ -200,22 +200,22 @@ fn volumes(page: &mut Page, world: &World) {
     for (name, help, value) in [
         (
             "skep_volume_backup_due_timestamp_seconds",
-            "Unix time at which a backup of a volume is due; in the past while it is missing.",
+            "Unix time at which the next volume backup is due; in the past if overdue.",
             (|status| seconds(status.due_at_ns)) as fn(&BackupStatus) -> Option<f64>,
         ),
         (
             "skep_volume_backup_failures_in_a_row",
-            "Failures since the last complete backup of a volume.",
+            "Failed attempts since the last successful volume backup.",
             |status| Some(status.failures as f64),
         ),
         (
             "skep_volume_backup_last_success_timestamp_seconds",
-            "Unix time of the newest complete backup of a volume.",
+            "Unix time of the last successful volume backup.",
             |status| seconds(status.last.as_ref()?.at_ns),
         ),
         (
             "skep_volume_backup_size_bytes",
-            "Size of the newest complete backup of a volume.",
+            "Size of the last successful volume backup.",
             |status| Some(status.last.as_ref()?.bytes as f64),
         ),
     ] {
@@ -246,13 +246,13 @@ fn backups(page: &mut Page, world: &World) {
     if status.due_at_ns != 0 {
         page.gauge(
             "skep_backup_due_timestamp_seconds",
-            "Unix time at which a backup of the swarm is due; in the past while it is missing.",
+            "Unix time at which the next swarm backup is due; in the past if overdue.",
             status.due_at_ns as f64 / 1e9,
         );
     }
     page.gauge(
         "skep_backup_failures_in_a_row",
-        "Failures since the last complete backup of the swarm.",
+        "Failed attempts since the last successful swarm backup.",
         status.failures as f64,
     );
     let Some(last) = &status.last else {
@@ -260,12 +260,12 @@ fn backups(page: &mut Page, world: &World) {
     };
     page.gauge(
         "skep_backup_last_success_timestamp_seconds",
-        "Unix time of the newest complete backup of the swarm.",
+        "Unix time of the last successful swarm backup.",
         last.at_ns as f64 / 1e9,
     );
     page.gauge(
         "skep_backup_size_bytes",
-        "Size of the newest complete backup of the swarm.",
+        "Size of the last successful swarm backup.",
         last.bytes as f64,
     );
 }
@@ -274,7 +274,7 @@ fn nodes(page: &mut Page, world: &World) {
     let mut family = page.family(
         "skep_node_ready",
         Kind::Gauge,
-        "Whether a node is ready: 1, or 0.",
+        "Whether a node is ready (1) or not (0).",
     );
     for node in world.nodes() {
         let labels = [

@@ -100,7 +100,7 @@ impl Page {
         self.samples = 0;
         self.gauge(
             "skep_metrics_omitted",
-            "Samples that were left out because there were too many.",
+            "Number of samples dropped because there were too many.",
             omitted,
         );
         if self.format == Format::OpenMetrics {
