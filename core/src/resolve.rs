@@ -177,7 +177,7 @@ fn similar_services(world: &World, reference: &str) -> Option<String> {
 
 /// Returns the error for a reference that is neither a service's nor a task's.
 pub fn no_service_or_task(world: &World, reference: &str) -> Error {
-    let lists = "skep service ls lists services, skep service ps SERVICE their tasks";
+    let lists = "skep service ls lists services; skep service ps SERVICE lists their tasks";
     Error::new(
         Code::NotFound,
         format!("no such task or service: {reference}"),
@@ -250,8 +250,8 @@ fn slot_of(task: &Task) -> String {
 
 fn not_empty(kind: &str, reference: &str) -> Result<()> {
     if reference.is_empty() {
-        return Err(Error::invalid(kind, format!("no {kind} is named"))
-            .hint("give its id, its name, or the beginning of its id"));
+        return Err(Error::invalid(kind, format!("no {kind} specified"))
+            .hint("specify its id, name or id prefix"));
     }
     Ok(())
 }
@@ -287,7 +287,7 @@ fn one<'a, T: Identified>(
         ),
     )
     .on(format!("{kind} {reference}"))
-    .hint("write more of the id"))
+    .hint("use a longer id prefix"))
 }
 
 #[cfg(test)]

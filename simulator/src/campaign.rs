@@ -93,8 +93,8 @@ async fn checked(args: &Args, seed: u64) -> io::Result<Report> {
         if again.trace != report.trace {
             let mut lines = report.story.iter().zip(&again.story);
             let what = match lines.find(|(first, second)| first != second) {
-                Some((first, second)) => format!("two runs part at\n{first}\n{second}"),
-                None => "two runs differ in their packets".to_owned(),
+                Some((first, second)) => format!("the two runs diverge at\n{first}\n{second}"),
+                None => "the two runs sent different packets".to_owned(),
             };
             report.violation = Some(violation("a seed replays exactly", what));
         }
@@ -118,12 +118,12 @@ async fn child(args: &Args, seed: u64) -> io::Result<Report> {
                 return Ok(report);
             }
             let errors = String::from_utf8_lossy(&output.stderr);
-            format!("its process ended with {}: {errors}", output.status)
+            format!("the child process exited with {}: {errors}", output.status)
         }
-        Err(_) => format!("it has taken {RUN_TIMEOUT:?}: a task may loop without waiting"),
+        Err(_) => format!("timed out after {RUN_TIMEOUT:?}: a task may be in a busy loop"),
     };
     Ok(Report {
-        violation: Some(violation("a run ends", what)),
+        violation: Some(violation("every run terminates", what)),
         ..Report::default()
     })
 }

@@ -97,7 +97,7 @@ impl Run {
         let services = self.dice.between(1, 3) as usize;
         self.until("a swarm forms", FORMING_MAX, |run| {
             let exist = run.swarm.world().service_count() >= services;
-            require(exist, "no service can be created")
+            require(exist, "failed to create a service")
         })?;
 
         self.enter(Phase::Chaos);
@@ -122,7 +122,7 @@ impl Run {
         let lost_at = now();
         self.until("quorum survives as promised", FAILOVER_MAX, |run| {
             let is_written = lock(&run.swarm.board).written_at > lost_at;
-            require(is_written, "no write is acknowledged")
+            require(is_written, "no write was acknowledged")
         })
     }
 

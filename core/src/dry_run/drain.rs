@@ -42,7 +42,7 @@ pub(super) fn plan(
                 "the node is not connected".clone_into(&mut planned.reason);
             }
             None if owner(&after, volume).is_some() => {
-                "it is moved later, or when a task needs it".clone_into(&mut planned.reason);
+                "it will be moved later, or when a task needs it".clone_into(&mut planned.reason);
             }
             None => "no service uses it".clone_into(&mut planned.reason),
         }

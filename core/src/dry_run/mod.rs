@@ -58,7 +58,7 @@ pub fn plan(
     if !of_service {
         return Err(Error::new(
             Code::Unsupported,
-            "only a change of one service or node can be planned",
+            "only changes to a single service or node can be planned",
         )
         .hint(
             "plan a service create, update, scale, rollback, restart, stop, start, rebalance or rm",
@@ -96,7 +96,8 @@ pub fn plan(
     verdicts(&forecast, &id, &mut response);
     if forecast.cut_short {
         response.warnings.push(
-            "this takes too many steps to be followed to its end: the tasks are shown as far as the plan got"
+            "the plan is incomplete because the change takes too many steps: tasks are shown as \
+             of the last simulated step"
                 .to_owned(),
         );
     }

@@ -185,7 +185,7 @@ pub fn behind(world: &World, known: &BTreeMap<u64, u32>, level: u32) -> Vec<Stri
     let behind = known.iter().filter(|(_, known)| **known < level);
     behind
         .map(|(raft_id, known)| {
-            let (name, version) = name(*raft_id).unwrap_or(("a manager that joins", ""));
+            let (name, version) = name(*raft_id).unwrap_or(("a joining manager", ""));
             match (known, version) {
                 (0, _) => format!("{name} (cannot be reached)"),
                 (_, "") => format!("{name} (older)"),
@@ -200,13 +200,13 @@ pub fn refused(newer: &Newer, behind: &[String]) -> Error {
     // Errors name a field without the verb, and without the spec that it is in.
     let field = newer.path.split_once('.').map_or("", |(_, field)| field);
     Error::precondition(format!(
-        "not every manager knows this yet: {}",
+        "not all managers support this yet: {}",
         behind.join(", ")
     ))
     .at(field.strip_prefix("spec.").unwrap_or(field))
     .hint(
         "nothing was changed: upgrade Skep on these hosts, then try again; skep swarm upgrade \
-         --check says which host is next",
+         --check shows which host is next",
     )
 }
 
@@ -222,7 +222,7 @@ impl World {
             return Ok(());
         }
         Err(Error::precondition(format!(
-            "the swarm's state has level {}; skep {} knows levels up to {LEVEL}",
+            "the swarm's state has level {}, but skep {} only supports levels up to {LEVEL}",
             self.level(),
             env!("CARGO_PKG_VERSION")
         ))

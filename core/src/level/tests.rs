@@ -171,7 +171,7 @@ fn the_hosts_that_are_behind_are_named() {
         behind,
         [
             "alpha (skep 0.1.0)",
-            "a manager that joins (cannot be reached)"
+            "a joining manager (cannot be reached)"
         ]
     );
     let newer = Newer {

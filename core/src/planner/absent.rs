@@ -120,7 +120,7 @@ impl Planner {
             }
             let down = span(now.saturating_sub(since(node)));
             let why = format!(
-                "it was down for {down}, and this swarm forgets workers after {}",
+                "it was down for {down}, and this swarm removes workers after {}",
                 span(limit)
             );
             for change in removal(&draft.world, node, now, &why) {
@@ -162,7 +162,7 @@ pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
     if !copies.is_empty() {
         return vec![
             format!(
-                "it is not forgotten, because it has the only copy of {}",
+                "it is not removed automatically, because it has the only copy of {}",
                 listed(&copies)
             ),
             format!("try: skep node rm {name} if it is gone for good"),
@@ -181,12 +181,12 @@ pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
         };
         return vec![
             format!(
-                "it is not forgotten, because it has the only volumes of {}{more}",
+                "it is not removed automatically, because it has the only volumes of {}{more}",
                 named.join(", ")
             ),
             format!(
                 "try: skep node rm {name} if it is gone for good, or skep service update \
-                 --reset-home {slot} {service} to begin with an empty volume elsewhere"
+                 --reset-home {slot} {service} to start with an empty volume elsewhere"
             ),
         ];
     }
@@ -194,8 +194,8 @@ pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
     if lost > 0 {
         return vec![
             format!(
-                "{lost} of {} nodes were lost at once: that looks like a fault, and no node is \
-                 forgotten meanwhile",
+                "{lost} of {} nodes were lost at once, which looks like an outage, so automatic \
+                 node removal is paused",
                 world.node_count()
             ),
             format!("try: skep node rm {name} if it is gone for good"),
@@ -207,7 +207,7 @@ pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
     let seen = now.saturating_sub(since(node).max(from));
     let left = span(limit.saturating_sub(seen));
     vec![format!(
-        "it is removed from the swarm in {left}, unless it comes back"
+        "it will be removed from the swarm in {left} unless it reconnects"
     )]
 }
 

@@ -402,11 +402,11 @@ fn exhausted(world: &World, wants: &Wants, network_id: &str, now: Nanos) -> Verd
                 )
             } else {
                 format!(
-                    "make a larger one and move the service: skep network create --subnet CIDR NEW, \
-                     skep service update --network-rm {name} --network-add NEW {service}"
+                    "create a larger network and move the service: skep network create --subnet \
+                     CIDR NEW, skep service update --network-rm {name} --network-add NEW {service}"
                 )
             };
-            let reason = format!("no address is left on network {name}: all {all} are in use");
+            let reason = format!("network {name} has no free addresses: all {all} are in use");
             (reason, remedy)
         }
     };

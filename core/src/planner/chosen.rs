@@ -50,21 +50,21 @@ pub(super) fn held_back(world: &World, wants: &Wants, task: &Task, now: Nanos) -
     let (reason, remedy) = match (holder, lost) {
         (Some(holder), Some(node)) => (
             format!(
-                "address {addr} on network {network} is still {}'s, on {}, which is lost",
+                "address {addr} on network {network} is still held by {} on {}, which is down",
                 holder.short_name(),
                 name_of(node)
             ),
             format!(
-                "bring it back, or remove it if it is off for good: skep node rm --force {}",
+                "bring the node back, or remove it if it is gone for good: skep node rm --force {}",
                 name_of(node)
             ),
         ),
         (Some(holder), None) => (
             format!(
-                "address {addr} on network {network} is {}'s until that has ended",
+                "address {addr} on network {network} is held by {} until that task ends",
                 holder.short_name()
             ),
-            format!("skep service ps {} shows how far it is", wants.service_name),
+            format!("skep service ps {} shows its progress", wants.service_name),
         ),
         (None, _) => (
             format!("address {addr} on network {network} is in use"),

@@ -93,9 +93,9 @@ pub(super) fn summed(world: &World, service: &Arc<Service>, live: &[Arc<Task>]) 
         headline.push_str(&format!("; {unconfirmed} unconfirmed"));
     }
     let groups = [
-        (held(live), "for what it depends on"),
+        (held(live), "for dependencies"),
         (waiting_for_node(live), "for a node"),
-        (waiting_to_start(live), "to start again"),
+        (waiting_to_start(live), "to restart"),
         (coming_up(live), "for their node to start them"),
     ];
     for (tasks, what) in groups {
@@ -180,11 +180,11 @@ fn of_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
             let next = records(world, &key).into_iter().rfind(|t| t.is_live());
             notes.push(match next {
                 Some(next) => note(format!(
-                    "task {} has taken its place: it is {}",
+                    "replaced by task {}, which is {}",
                     next.id(),
                     next.state().word()
                 )),
-                None => note(format!("no task has taken its place in {}", service.name())),
+                None => note(format!("no task has replaced it in {}", service.name())),
             });
         }
         None => notes.push(note("its service was removed".to_owned())),
@@ -256,14 +256,14 @@ fn standby_note(service: &Service) -> Option<Note> {
 
 fn stopped_note(service: &Service) -> Option<Note> {
     let what = if service.is_job() {
-        "nothing of it runs"
+        "it has no running tasks"
     } else {
-        "its tasks have ended, its spec and number of replicas stay"
+        "its tasks have stopped, but its spec and replica count are kept"
     };
     let name = service.name();
     service
         .is_stopped()
-        .then(|| note(format!("{what}: skep service start {name} brings it back")))
+        .then(|| note(format!("{what}: skep service start {name} starts it again")))
 }
 
 /// Returns a note on the last scaling by load: when, and why.
@@ -274,7 +274,7 @@ fn scaled_note(service: &Service, now: Nanos) -> Option<Note> {
     if scaled.from == scaled.to {
         return is_current.then(|| {
             note(format!(
-                "a measure of its load is unknown: {}",
+                "a load metric is unavailable: {}",
                 scaled.cause
             ))
         });
@@ -331,7 +331,7 @@ fn task_notes(counts: &mut Counts<'_>, task: &Task) -> Vec<Note> {
     } else if task.state() < TaskState::Assigned && !waits_for_all(task) {
         match counts.verdict(task) {
             Some(verdict) => notes.extend(verdict_notes(task, &verdict)),
-            None => notes.push(about(task, "is about to be placed".to_owned())),
+            None => notes.push(about(task, "is about to be scheduled".to_owned())),
         }
     }
     let moves = explain_moves::note(counts, task);
@@ -394,9 +394,9 @@ fn waits_for(world: &World, service: &Service, task: &Task, before: &Task, now: 
         let wait = span(task.start_at_ns - now);
         return match task.restarts.as_ref().map_or(0, RestartHistory::times) {
             _ if !before.is_terminal() => {
-                format!("starts in {wait}: the task before it was lost with its node")
+                format!("starts in {wait}: the previous task was lost with its node")
             }
-            0 => format!("starts in {wait}: the task before it is {was}"),
+            0 => format!("starts in {wait}: the previous task is {was}"),
             1 => format!("restarts in {wait}: {was}"),
             times => format!("restarts in {wait}: failed {times} times in a row, last: {was}"),
         };
@@ -406,7 +406,7 @@ fn waits_for(world: &World, service: &Service, task: &Task, before: &Task, now: 
         .map_or_else(|| before.node_id.clone(), |n| name_of(n));
     let latest = restart::held_up_until(service, task, before);
     format!(
-        "starts when the task before it has stopped on {node}, in {} at the latest",
+        "starts when the previous task has stopped on {node}, in {} at the latest",
         span(latest.saturating_sub(now))
     )
 }
@@ -432,8 +432,8 @@ pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
         return vec![
             note(status.message.clone()),
             note(format!(
-                "try: skep service resume {name} lets it go on, skep service rollback {name} \
-                 takes it back"
+                "try: skep service resume {name} to continue, or skep service rollback {name} to \
+                 revert"
             )),
         ];
     }
@@ -458,7 +458,7 @@ pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
         failures => format!(", {failures} failed"),
     };
     vec![note(format!(
-        "{}: {new} of {} tasks are new, {} of {} slots are through{failed}",
+        "{}: {new} of {} tasks are new, {} of {} slots are done{failed}",
         status.message,
         live.len(),
         status.done,
@@ -489,7 +489,7 @@ pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Ve
         }
         let why = if policy.max_attempts > 0 && last.state() != TaskState::Complete {
             format!(
-                "it was restarted {} times, as often as allowed",
+                "it reached its limit of {} restarts",
                 policy.max_attempts
             )
         } else {
@@ -497,7 +497,7 @@ pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Ve
         };
         notes.push(about(
             last,
-            format!("is {} and not started again: {why}", last.state().word()),
+            format!("is {} and will not be restarted: {why}", last.state().word()),
         ));
     }
     folded(notes)
@@ -506,7 +506,7 @@ pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Ve
 /// Returns why a task does not run, as of the last attempt.
 pub(super) fn cause(world: &World, task: &Task) -> Option<Note> {
     if task.state() == TaskState::Running {
-        let text = "may still run, but its engine does not answer";
+        let text = "may still be running, but its engine is not responding";
         return is_unconfirmed(world, task).then(|| about(task, text.to_owned()));
     }
     if let Some(message) = order::waits_for(task) {
@@ -544,22 +544,22 @@ pub(super) fn node_note(node: &Node, now: Nanos) -> Option<String> {
     let ago = span(now.saturating_sub(since));
     match node.state() {
         NodeState::Suspect if node.status.iter().any(|s| s.message == LEADER_IN_DOUBT) => Some(
-            "is silent, but not marked down yet: most nodes fell silent at once or the leader \
-                 was stalled, so the fault may be the leader's"
+            "is not responding, but not marked down yet: most nodes went silent at once or the \
+             leader stalled, so the leader may be at fault"
                 .to_owned(),
         ),
         NodeState::Unknown if newer_term(node).is_some() => {
-            Some("refuses the managers' state as outdated: its tasks are left alone".to_owned())
+            Some("rejects the managers' state as outdated: its tasks are left alone".to_owned())
         }
         NodeState::Suspect => Some(format!(
             "lost its connection {ago} ago: its tasks are left alone until it is back or down"
         )),
         NodeState::Unknown if node.is_awaited() => Some(format!(
-            "has not been heard of since the swarm was restored {ago} ago: its tasks are left \
-             alone. On that host, `skep swarm rejoin ADDRESS` names a manager; if it is gone for \
-             good, `skep node rm --force` here"
+            "has not connected since the swarm was restored {ago} ago: its tasks are left alone. \
+             Run `skep swarm rejoin ADDRESS` on that host to point it at a manager, or `skep node \
+             rm --force` here if it is gone for good"
         )),
-        NodeState::Unknown => Some("has not been heard of by this leader yet".to_owned()),
+        NodeState::Unknown => Some("has not connected to this leader yet".to_owned()),
         NodeState::Down | NodeState::Ready => None,
     }
 }

@@ -11,7 +11,7 @@ pub(super) fn problem(world: &World, now: Nanos) -> Option<Problem> {
     let late = || {
         let late = backup::overdue_ns(status, now)?;
         Some((
-            format!("one is overdue for {}", span(late)),
+            format!("the next one is overdue by {}", span(late)),
             vec![newest(status, now)],
         ))
     };
@@ -48,13 +48,13 @@ fn newest(status: &BackupStatus, now: Nanos) -> String {
             let age = span(now.saturating_sub(last.at_ns));
             format!("the newest is {age} old, on {}", last.host)
         }
-        None => "none has been complete since they were switched on".to_owned(),
+        None => "none has completed since backups were enabled".to_owned(),
     }
 }
 
 fn again(status: &BackupStatus, now: Nanos) -> Option<String> {
     let left = status.retry_at_ns.saturating_sub(now);
-    (left > 0).then(|| format!("tries again in {}", span(left)))
+    (left > 0).then(|| format!("retrying in {}", span(left)))
 }
 
 #[cfg(test)]
@@ -90,7 +90,7 @@ mod tests {
         };
         assert_eq!(problems(well.clone(), now), []);
         let late = &problems(well.clone(), now + 7_200 * SECOND)[0];
-        assert_eq!(late.what, "one is overdue for 2 h");
+        assert_eq!(late.what, "the next one is overdue by 2 h");
 
         let fails = BackupStatus {
             failures: 3,
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(told.what, what);
         let notes = [
             "try: make room",
-            "tries again in 20 s",
+            "retrying in 20 s",
             "the newest is 23 h old, on alpha",
         ];
         assert_eq!(told.notes, notes);

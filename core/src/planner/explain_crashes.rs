@@ -24,6 +24,6 @@ pub(super) fn note(world: &World, service: &Service, task: &Task, now: Nanos) ->
     // The task history may be too short to have it.
     let last = records.iter().rfind(|t| !t.is_live());
     let last = last.map_or_else(String::new, |last| format!(", last: {}", outcome(last)));
-    let text = format!("runs again, but failed {times} times in a row{last}");
+    let text = format!("is running again, but failed {times} times in a row{last}");
     Some(about(task, text))
 }

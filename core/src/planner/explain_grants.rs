@@ -28,7 +28,7 @@ fn usage(world: &World, owner: &str) -> impl Iterator<Item = (String, bool)> {
         );
         if used >= limit {
             note +=
-                &format!("; deployers can add more after: skep stack grant {stack} --{name} MORE");
+                &format!("; to let deployers add more: skep stack grant {stack} --{name} MORE");
         }
         Some((note, used >= limit))
     })

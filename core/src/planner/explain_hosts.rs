@@ -53,7 +53,7 @@ pub(super) fn notes(node: &Node) -> Vec<String> {
     let name = name_of(node);
     if node.is_engine_unavailable() {
         notes.extend([
-            "it gets no new tasks; those that may still run are left alone".to_owned(),
+            "it gets no new tasks; any that may still be running are left alone".to_owned(),
             format!(
                 "try: {}, or move its tasks: skep node update --availability drain {name}",
                 restart_engine(&name)
@@ -61,13 +61,13 @@ pub(super) fn notes(node: &Node) -> Vec<String> {
         ]);
     } else if node.engine_error().is_some() {
         notes.extend([
-            "it gets no new tasks until there is space again".to_owned(),
+            "it gets no new tasks until disk space is freed".to_owned(),
             format!("try: {}", free_disk(&name)),
         ]);
     }
     if duplicate(node).is_some() {
         notes.push(
-            "try: on the refused host, skep swarm leave, then join it as a node of its own"
+            "try: run skep swarm leave on the rejected host, then join it as a separate node"
                 .to_owned(),
         );
     }
@@ -80,8 +80,8 @@ pub fn outdated_state(world: &World) -> Option<Problem> {
     (ahead > 0).then(|| Problem {
         about: "managers".to_owned(),
         what: format!(
-            "the swarm's state is older than what {} saw before, as after the restore of a disk or \
-             VM snapshot: later changes are lost, and such nodes take no tasks",
+            "the swarm's state is older than what {} last saw, e.g. after restoring a disk or VM \
+             snapshot: later changes are lost, and those nodes accept no tasks",
             counted(ahead, "node")
         ),
         notes: vec![

@@ -27,31 +27,31 @@ pub(super) fn note(counts: &Counts<'_>, task: &Task) -> Option<String> {
         Because::Rebalanced => task
             .verdict
             .as_ref()
-            .map_or_else(|| "is moved".to_owned(), |verdict| verdict.summary.clone()),
-        _ => format!("leaves {name}, which is drained"),
+            .map_or_else(|| "is being moved".to_owned(), |verdict| verdict.summary.clone()),
+        _ => format!("is leaving {name}, which is drained"),
     };
     let when = match next {
         Some(next) if next.state() < TaskState::Assigned => {
-            "it runs on until its successor, which has no node yet, runs".to_owned()
+            "it keeps running until its replacement, which has no node yet, is running".to_owned()
         }
         Some(next) => format!(
-            "it runs on until its successor on {} {}, which is {}",
+            "it keeps running until its replacement on {} {} (currently {})",
             world
                 .node(&next.node_id)
                 .map_or_else(|| next.node_id.clone(), |n| name_of(n)),
             if stops_first(world, service, task) {
-                "is made"
+                "is created"
             } else {
-                "does"
+                "is running"
             },
             skep_proto::names::Words::word(next.state())
         ),
         None => match budget(service).filter(|_| !goes_ahead(world, service, task)) {
             Some(most) => format!(
-                "it waits its turn: {} missing, and no more than {most} may be (--max-unavailable)",
+                "it is waiting its turn: {} missing, and the limit is {most} (--max-unavailable)",
                 counts.missing.get_or_init(|| missing(world, service))
             ),
-            None => "its successor failed, and is not tried again".to_owned(),
+            None => "its replacement failed and will not be retried".to_owned(),
         },
     };
     Some(format!("{why}; {when}"))
@@ -60,16 +60,16 @@ pub(super) fn note(counts: &Counts<'_>, task: &Task) -> Option<String> {
 fn waits_for_node(service: &Service, task: &Task, node: &Node, now: Nanos) -> String {
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
     let name = name_of(node);
-    let silent = format!("{name} is silent for {}", clock(now.saturating_sub(since)));
+    let silent = format!("{name} has been unreachable for {}", clock(now.saturating_sub(since)));
     match replaced(service, node) {
         Some(Replaced::At(at)) => format!(
-            "{silent}; {} is replaced in {}",
+            "{silent}; {} will be replaced in {}",
             task.short_name(),
             clock(at.saturating_sub(now))
         ),
         _ => format!(
-            "{silent}; {} waits for it, as its service wants (--on-disconnect keep); \
-             to give it up: skep node update --availability drain {name}",
+            "{silent}; {} waits for it (--on-disconnect keep); to stop waiting: skep node update \
+             --availability drain {name}",
             task.short_name()
         ),
     }

@@ -109,8 +109,8 @@ pub(super) fn notes(service: &Service, now: Nanos) -> impl Iterator<Item = Strin
             slot => format!("{}.{slot}", service.name()),
         };
         format!(
-            "{task} stands still while its volumes are copied; it starts again when that is \
-             done, or in {seconds} s if nobody copies any more"
+            "{task} is stopped while its volumes are copied; it restarts when the copy is done, \
+             or in {seconds} s if the copy is abandoned"
         )
     })
 }

@@ -145,25 +145,25 @@ pub enum Because {
 impl fmt::Display for Because {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Scale => "the service wants more tasks",
-            Self::ScaleDown => "the service wants fewer tasks",
+            Self::Scale => "the service needs more tasks",
+            Self::ScaleDown => "the service needs fewer tasks",
             Self::ServiceRemoved => "its service was removed",
-            Self::Ended(state) => return write!(f, "the task before it is {}", state.word()),
+            Self::Ended(state) => return write!(f, "the previous task is {}", state.word()),
             Self::NodeDown => "its node is down",
             Self::NodeGone => "its node was removed",
             Self::NodeDrained => "its node is drained",
             Self::NodeUnfit => "its node no longer meets the constraints",
-            Self::NodeJoined => "its node takes part in the global service",
+            Self::NodeJoined => "its node is eligible for the global service",
             Self::Update => "the service's template changed",
-            Self::UpdatePaused => "the update has failed, and what was before it comes back",
-            Self::Preempted => "it makes room for a task of a higher priority",
-            Self::Superseded => "another task of its slot runs",
+            Self::UpdatePaused => "the update failed, so the previous template is restored",
+            Self::Preempted => "it was preempted by a higher-priority task",
+            Self::Superseded => "another task is running in its slot",
             Self::Run(iteration) => return write!(f, "run {iteration} of the job"),
-            Self::RunOver => "its run is over",
+            Self::RunOver => "its job run has ended",
             Self::Stopped => "its service was stopped",
-            Self::Held => "its volumes are copied",
-            Self::MakesRoom => "the new task of its slot fits nowhere beside it",
-            Self::Rebalanced => "its service is evened out",
+            Self::Held => "its volumes are being copied",
+            Self::MakesRoom => "its replacement fits on no node while it runs",
+            Self::Rebalanced => "its service is being rebalanced",
         })
     }
 }
@@ -187,7 +187,7 @@ impl fmt::Display for Reason {
             } => {
                 write!(f, "{task} ended: {}", state.word())
             }
-            Self::Stopped { task, because } => write!(f, "{task} is to stop: {because}"),
+            Self::Stopped { task, because } => write!(f, "{task} stopping: {because}"),
             Self::Adopted { task, node } => write!(f, "{task} stays on {node}, which came back"),
             Self::Forgotten { task, state } => write!(f, "{task} forgotten ({})", state.word()),
             Self::NodeForgotten { node, why } => write!(f, "{node} removed: {why}"),
@@ -203,8 +203,8 @@ impl fmt::Display for Reason {
             } => write!(f, "{service}: run {iteration} {what}"),
             Self::TooLarge { service, bytes } => write!(
                 f,
-                "{service} stays as it is: with its next change it would have {bytes} bytes, too many \
-                 for the log. Make its spec smaller, or divide its tasks among several services"
+                "cannot change {service}: it would grow to {bytes} bytes, too large for the Raft \
+                 log; shrink its spec, or split its tasks across several services"
             ),
             Self::Update { service, message } => write!(f, "{service}: {message}"),
         }

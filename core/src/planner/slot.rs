@@ -106,7 +106,7 @@ impl Planner {
             debug_assert_eq!(
                 version,
                 draft.world.version(),
-                "one look is enough: {:?}",
+                "a slot must settle in one pass: {:?}",
                 draft.reasons
             );
             self.dirty.slots.remove(key);

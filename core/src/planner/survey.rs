@@ -45,7 +45,7 @@ pub(super) fn of_swarm(world: &World, now: Nanos) -> Explanation {
     let services = world.services();
     let services = services.filter_map(|service| of_service(world, service, now));
     let looked_at = format!(
-        "looked at {}, {}",
+        "checked {}, {}",
         counted(count(world.services()), "service"),
         counted(count(world.nodes()), "node")
     );
@@ -83,7 +83,7 @@ pub(super) fn of_stack(world: &World, name: &str, now: Nanos) -> Option<Explanat
     let its = world.volumes().filter(|volume| volume.stack == name);
     problems.extend(its.filter_map(|volume| volumes::problem(world, volume, now)));
     Some(Explanation {
-        headline: format!("{name}: {well} of {all} services are as they should be"),
+        headline: format!("{name}: {well} of {all} services are healthy"),
         problems: bounded(problems),
         notes,
         ..Explanation::default()
@@ -116,7 +116,7 @@ pub(super) fn node(world: &World, node: &Arc<Node>, now: Nanos) -> Explanation {
     notes.extend(match availability {
         Availability::Active => None,
         Availability::Pause => Some("is paused: it gets no new tasks".to_owned()),
-        Availability::Drain => Some("is drained: its tasks go elsewhere".to_owned()),
+        Availability::Drain => Some("is drained: its tasks are moved to other nodes".to_owned()),
     });
     if availability != Availability::Active {
         notes.push(format!(
@@ -125,7 +125,7 @@ pub(super) fn node(world: &World, node: &Arc<Node>, now: Nanos) -> Explanation {
     }
     Explanation {
         headline: format!(
-            "{name} is {}: {running} of {desired} tasks on it run",
+            "{name} is {}: {running} of {desired} tasks running",
             node.state().word()
         ),
         nodes: vec![(**node).clone()],
@@ -143,7 +143,7 @@ fn bounded(mut problems: Vec<Problem>) -> Vec<Problem> {
         problems.truncate(PROBLEMS_MAX);
         problems.push(Problem {
             about: "others".to_owned(),
-            what: format!("{more} more nodes and services are not as they should be"),
+            what: format!("{more} more nodes and services have problems"),
             notes: Vec::new(),
         });
     }
@@ -156,7 +156,7 @@ fn of_node(node: &Node, now: Nanos) -> Option<Problem> {
     let what = match node.state() {
         NodeState::Down => {
             let ago = span(now.saturating_sub(since));
-            format!("is down, for {ago}: it does not answer the managers")
+            format!("has been down for {ago}: it is not responding to the managers")
         }
         NodeState::Ready => explain_hosts::faults(node)?,
         NodeState::Suspect | NodeState::Unknown => node_note(node, now)?,
@@ -194,7 +194,7 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Option<Probl
         let waits = live.iter().any(|t| t.verdict.is_some() || keeps_failing(t));
         let failed = failed.map(|run| {
             let (number, tasks) = (run.iteration, run.failed);
-            format!("its run {number} failed, {tasks} of its tasks did")
+            format!("run {number} failed, with {tasks} of its tasks failing")
         });
         (waits, failed)
     } else {

@@ -51,7 +51,7 @@ impl Lab {
         assert_eq!(
             fresh.changes,
             Vec::new(),
-            "a new leader agrees: {:?}",
+            "a new leader must agree: {:?}",
             fresh.reasons
         );
         lines.join("\n")
@@ -152,7 +152,7 @@ impl Lab {
             .into_iter()
             .filter(|t| t.slot == slot)
             .collect();
-        assert_eq!(live.len(), 1, "one live task in {service}.{slot}: {live:?}");
+        assert_eq!(live.len(), 1, "expected one live task in {service}.{slot}: {live:?}");
         live[0].clone()
     }
 
@@ -180,7 +180,7 @@ impl Lab {
                 return lines;
             }
         }
-        panic!("the swarm does not come to rest:\n{lines}");
+        panic!("the swarm did not converge:\n{lines}");
     }
 
     pub fn node_state(&mut self, id: &str, state: NodeState) {

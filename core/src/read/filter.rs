@@ -34,7 +34,7 @@ impl Terms {
                     format!("filters[{i}]"),
                     format!("invalid filter '{}'", term.key),
                 )
-                .hint(format!("filters are {}", shown.join(", "))));
+                .hint(format!("valid filters are {}", shown.join(", "))));
             }
             let values = by_key.entry(term.key.clone()).or_default();
             values.given.push(term.value.clone());

@@ -106,14 +106,14 @@ fn kind(value: i32) -> Result<Kind> {
 }
 
 fn no_kind() -> Error {
-    Error::invalid("kind", "is not a kind of object that there is")
-        .hint("it can be swarm, node, service, task, secret, config, network, volume")
+    Error::invalid("kind", "is not a valid object kind")
+        .hint("valid kinds are swarm, node, service, task, secret, config, network, volume")
 }
 
 fn founded(world: &World) -> Result<&Arc<skep_proto::v1::Cluster>> {
     world.cluster().ok_or_else(|| {
-        Error::unavailable("this manager does not know its swarm yet")
-            .hint("ask another manager, or again in a moment")
+        Error::unavailable("this manager has not received the swarm's state yet")
+            .hint("try another manager, or try again in a moment")
     })
 }
 

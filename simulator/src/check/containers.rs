@@ -80,11 +80,11 @@ impl Containers {
             }
             let expected = self.acknowledged.get(volume).into_iter().flatten();
             if let Some(lost) = expected.clone().find(|write| !found.contains(*write)) {
-                let what = format!("{name} finds volume {volume} without the write of {lost}");
+                let what = format!("{name} started on volume {volume}, which lacks the write by {lost}");
                 story::fail("no task runs on an outdated volume", what);
             }
             if expected.count() > 0 {
-                story::count("starts on earlier data");
+                story::count("starts on existing data");
             }
         }
         for other_host in &swarm.hosts {
@@ -103,7 +103,7 @@ impl Containers {
                 let claim =
                     shared(local_claims, is_local && are_calm).or(shared(addresses, are_calm));
                 if let Some(claim) = claim {
-                    story::fail("nothing is given twice", format!("{} have {claim}", both()));
+                    story::fail("nothing is allocated twice", format!("{} have {claim}", both()));
                 }
                 if theirs.task_id == task.task_id {
                     story::fail("a task runs once", both());
@@ -114,13 +114,13 @@ impl Containers {
                     && (task.slot != 0 || is_local);
                 let is_moved = lock(&swarm.board).rebalanced.contains(&task.service_name);
                 if is_same_slot && are_calm && !may_overlap && !is_moved && !task.job {
-                    story::fail(ONE_PER_SLOT, format!("{} overlap, with stop-first", both()));
+                    story::fail(ONE_PER_SLOT, format!("{} overlap despite stop-first", both()));
                 }
                 let can_fence = swarm.can_fence(other_host.index) && swarm.can_fence(host.index);
                 if let Some(volume) = shared(fenced, !may_overlap && can_fence)
                     && has_one_replica(swarm, &task.service_id)
                 {
-                    story::fail("a fence holds", format!("{} write to {volume}", both()));
+                    story::fail("a fence holds", format!("{} both write to {volume}", both()));
                 }
             }
         }
@@ -199,7 +199,7 @@ impl Containers {
             });
             writes.extend(left_behind.map(|task| task.id().to_owned()));
             self.waived.entry(waiver.volume).or_default().extend(writes);
-            story::count("volumes given up");
+            story::count("volumes abandoned");
         }
     }
 }

@@ -19,7 +19,7 @@ pub fn check(swarm: &Swarm, checkers: &Checkers) -> Result<(), String> {
         .and_then(|c| c.root_ca.clone())
         .unwrap_or_default();
     if !root.previous_pem.is_empty() || root.digest != crate::lock(&swarm.board).root_digest {
-        return Err("the rotation of the root CA has not ended".to_owned());
+        return Err("the root CA rotation has not finished".to_owned());
     }
     let mut by_service = BTreeMap::<String, Vec<(usize, Container)>>::new();
     let mut running = BTreeSet::new();
@@ -43,12 +43,12 @@ pub fn check(swarm: &Swarm, checkers: &Checkers) -> Result<(), String> {
         if is_running != (task.state() == TaskState::Running) || (!is_running && task.is_live()) {
             let (name, state) = (task.name(), task.state());
             return Err(format!(
-                "task {name} is {state:?}; its container runs: {is_running}"
+                "task {name} is {state:?}; container running: {is_running}"
             ));
         }
     }
     match running.first() {
-        Some(task) => Err(format!("task {task} runs, and the swarm does not know it")),
+        Some(task) => Err(format!("task {task} is running but unknown to the swarm")),
         None => Ok(()),
     }
 }
@@ -69,7 +69,7 @@ pub fn nodes(swarm: &Swarm, checkers: &Checkers, world: &World) -> Result<(), St
         let own = crate::lock(&host.node).clone();
         let signs = [node.manager.is_some(), own.raft_id.is_some(), own.is_member];
         if signs != [is_wanted; 3] || (is_wanted && checkers.replicas.lags(host)) {
-            return Err(format!("{name} should be a working manager: {is_wanted}"));
+            return Err(format!("{name} has not settled into its role (should be a manager: {is_wanted})"));
         }
     }
     let said = &checkers.explain.last;
@@ -78,7 +78,7 @@ pub fn nodes(swarm: &Swarm, checkers: &Checkers, world: &World) -> Result<(), St
         about.starts_with("node") || about.starts_with("manager")
     });
     match is_alarmed || said.headline.is_empty() {
-        true => Err("explain does not say that all nodes are well".to_owned()),
+        true => Err("explain does not report all nodes as healthy".to_owned()),
         false => Ok(()),
     }
 }
@@ -94,7 +94,7 @@ fn runs_as_specified(
 ) -> Result<(), String> {
     let spec = service.spec.clone().unwrap_or_default();
     if spec.stopped || !spec.labels.contains_key("modest") {
-        return Err("waits for its operator".to_owned());
+        return Err("is waiting for its operator".to_owned());
     }
     let task = spec.task.clone().unwrap_or_default();
     let wanted = task.container.unwrap_or_default();
@@ -102,7 +102,7 @@ fn runs_as_specified(
         let given = container.assignment.spec.clone().unwrap_or_default();
         let own = given.container.unwrap_or_default();
         if (own.image, given.force_update) != (wanted.image.clone(), task.force_update) {
-            return Err(format!("has the outdated container {}", container.name()));
+            return Err(format!("has outdated container {}", container.name()));
         }
     }
     let place = |(host, container): &(usize, Container)| match container.assignment.slot {
@@ -120,7 +120,7 @@ fn runs_as_specified(
     if places.len() != containers.len() || !expected.contains(&places.len()) {
         let (running, slots) = (containers.len(), places.len());
         return Err(format!(
-            "has {running} containers in {slots} slots, not {expected:?}"
+            "has {running} containers in {slots} slots, expected {expected:?}"
         ));
     }
     Ok(())

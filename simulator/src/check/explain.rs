@@ -31,7 +31,7 @@ impl Honesty {
             return;
         };
         if said.problems.is_empty() {
-            story::count("answers that nothing is wrong");
+            story::count("explain responses without problems");
         }
         if self.answered_at + GAP_MAX < now() {
             self.concealed.clear();
@@ -42,7 +42,7 @@ impl Honesty {
         for (what, grace) in concealed {
             let since = *self.concealed.entry(what.clone()).or_insert(now());
             if since + grace < now() {
-                let what = format!("since {since} ms {what}, but explain says: {}", text(&said));
+                let what = format!("since {since} ms {what}, but explain reports: {}", text(&said));
                 story::fail("explain is honest", what);
             }
         }

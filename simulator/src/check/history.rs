@@ -86,7 +86,7 @@ impl History {
             let Err(stuck) = check(None, calls, step) else {
                 continue;
             };
-            let mut what = format!("no order of the calls on {register} explains the marked one:");
+            let mut what = format!("no ordering of the calls on {register} explains the marked call:");
             let time = |tick: u64| format!("{:.3}", self.ticks[tick as usize] as f64 / 1e3);
             for (index, call) in calls.iter().enumerate().take(stuck + 3) {
                 let mark = if index == stuck { '>' } else { ' ' };

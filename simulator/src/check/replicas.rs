@@ -77,7 +77,7 @@ impl Replicas {
         let before = self.terms.insert(host.index, (raft_id, info.term));
         if let Some((_, term)) = before.filter(|(id, term)| *id == raft_id && *term > info.term) {
             let what = format!(
-                "{} was in term {term}, and is in {}",
+                "{} went back from term {term} to {}",
                 host.name(),
                 info.term
             );

@@ -91,7 +91,7 @@ impl Daemon {
             founding = self.enter(&keeper).await?;
         }
         let files = keeper.load(&[])?;
-        let files = files.ok_or_else(|| Error::internal("the certificates are gone"))?;
+        let files = files.ok_or_else(|| Error::internal("the node's certificates are missing"))?;
         let credentials = files.credentials()?;
         let manager = match founding {
             Some(request) => Some(self.found(&credentials, request).await?),
@@ -249,7 +249,7 @@ impl Daemon {
         if (role == Role::Worker || is_let_go) && node.raft_id.is_some() {
             active.stop_manager().await;
             self.forget_manager()?;
-            tracing::info!("this node is a worker now");
+            tracing::info!("this node is now a worker");
         }
         if role == Role::Worker || active.manager.is_some() {
             return Ok(());
@@ -271,7 +271,7 @@ impl Daemon {
         }
         lock(&self.node).is_member = true;
         active.manager = Some(manager);
-        tracing::info!("this node is a manager now");
+        tracing::info!("this node is now a manager");
         Ok(())
     }
 
@@ -294,7 +294,7 @@ impl Daemon {
         let path = keys::path(&self.folder);
         let keys = match ManagerKeys::load(&path)? {
             Some(Found::Open(keys)) => keys,
-            Some(Found::Locked(_)) => return Err(Error::internal("no operator turns autolock on")),
+            Some(Found::Locked(_)) => return Err(Error::internal("autolock is not supported in the simulator")),
             None => ManagerKeys::create(&path, false)?,
         };
         let manager = Manager::start(Config {
@@ -332,7 +332,7 @@ async fn follow_notices(notices: Option<mpsc::Receiver<Notice>>, renewer: &Renew
         while let Some(notice) = notices.recv().await {
             match notice.kind() {
                 notice::Kind::RenewCertificate => renewer.renew_now(Some(notice.role())),
-                notice::Kind::Removed => story::fail("no node is cast out", notice.why),
+                notice::Kind::Removed => story::fail("no node is evicted", notice.why),
             }
         }
     }

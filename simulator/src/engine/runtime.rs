@@ -40,7 +40,7 @@ impl Engine {
         let why = match state.condition {
             _ if disk::is_dead(state.host) => "the caller has died",
             Condition::Up | Condition::Full => return Ok(state),
-            Condition::Hung => "the engine did not answer in time",
+            Condition::Hung => "the engine request timed out",
             Condition::Stopped => "cannot connect to the engine",
         };
         Err(RuntimeError::Unavailable(why.to_owned()))

@@ -97,7 +97,7 @@ impl State {
             (c.is_running() || !running) && mounted(&c.assignment).any(|other| other == name)
         });
         match user {
-            Some(user) => Err(refused(format!("{} uses volume {name}", user.name()))),
+            Some(user) => Err(refused(format!("container {} is using volume {name}", user.name()))),
             None => Ok(()),
         }
     }
@@ -132,11 +132,11 @@ impl Engine {
                     state.refuse_if_used(&asked.name, true)?;
                 }
                 let copy = state.volumes.0.get(&asked.name);
-                let copy = copy.ok_or_else(|| refused(format!("no volume {}", asked.name)))?;
+                let copy = copy.ok_or_else(|| refused(format!("no such volume: {}", asked.name)))?;
                 serde_json::to_vec(&copy.writes).map_err(refused)?
             }
             What::WriteVolume(asked) => return Ok(self.clone().receive(asked.name, asked.copy)),
-            _ => return Err(refused("a simulated engine cannot do this")),
+            _ => return Err(refused("not supported by the simulated engine")),
         };
         Ok(Contact::of_output(stream::iter([piece(output)])))
     }

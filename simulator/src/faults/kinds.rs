@@ -41,13 +41,13 @@ pub enum Part {
 /// Every kind, with its name in stories.
 pub const KINDS: [(Kind, Part, &str); 23] = [
     (Kind::Kill, Part::Process, "kill"),
-    (Kind::KillAtWrite, Part::Process, "kill at a write"),
-    (Kind::Terminate, Part::Process, "orderly stop"),
+    (Kind::KillAtWrite, Part::Process, "kill during a write"),
+    (Kind::Terminate, Part::Process, "graceful stop"),
     (Kind::PowerLoss, Part::Process, "power loss"),
     (
         Kind::PowerLossAtWrite,
         Part::Process,
-        "power loss at a write",
+        "power loss during a write",
     ),
     (Kind::Blackout, Part::Process, "power loss on all managers"),
     (Kind::Pause, Part::Process, "pause"),
@@ -58,8 +58,8 @@ pub const KINDS: [(Kind, Part, &str); 23] = [
     (Kind::ClockJump, Part::Clock, "clock jump"),
     (Kind::FullDisk, Part::Disk, "full disk"),
     (Kind::SlowDisk, Part::Disk, "slow disk"),
-    (Kind::OldDisk, Part::Process, "old copy of a disk"),
-    (Kind::LostTail, Part::Process, "log that lost its tail"),
+    (Kind::OldDisk, Part::Process, "stale disk snapshot"),
+    (Kind::LostTail, Part::Process, "truncated log"),
     (Kind::Clone, Part::Process, "cloned worker"),
     (Kind::RoleChange, Part::Nothing, "promotion or demotion"),
     (Kind::Reinstall, Part::Process, "reinstalled host"),

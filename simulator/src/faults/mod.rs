@@ -104,7 +104,7 @@ impl Faults {
 
     /// Handles a process that has ended in its turn.
     pub fn bury(&self, swarm: &mut Swarm, checkers: &mut Checkers, host: usize) -> io::Result<()> {
-        story::tell(FAULT, format!("the process on {} ends", host_name(host)));
+        story::tell(FAULT, format!("the process on {} exits", host_name(host)));
         let mut own = self.active.values().filter(|f| f.hosts.contains(&host));
         if own.any(|fault| fault.kind == Kind::PowerLossAtWrite) {
             return swarm.power_off(host, checkers);

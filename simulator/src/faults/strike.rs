@@ -157,7 +157,7 @@ impl Faults {
         if self.copies.get(&host) != Some(&node.raft_id) {
             self.copies.clear();
             if node.is_member {
-                story::tell(FAULT, format!("{} restarts for a copy", host_name(host)));
+                story::tell(FAULT, format!("{} restarts so that its store can be copied", host_name(host)));
                 swarm.kill(host, checkers);
                 disk::copy_folder(&store, &copy)?;
                 swarm.boot(host)?;
@@ -202,7 +202,7 @@ impl Faults {
         checkers.forget(host);
         fault.until = fault.until.min(now() + SECOND);
         self.spared_until = fault.until + WITNESS_TIME;
-        Ok(Some(format!(", {kept}% are left")))
+        Ok(Some(format!(", {kept}% kept")))
     }
 
     fn are_managers_calm(&self, swarm: &Swarm) -> bool {

@@ -36,7 +36,7 @@ pub(super) async fn run(mut admin: Client) {
         tracing::info!("RevokeContext {name}");
         for _ in 0..ATTEMPTS {
             if is_served(&mut guest).await {
-                let what = format!("a write of {name} is carried out");
+                let what = format!("a write by {name} was accepted");
                 story::fail("a revoked context is refused", what);
             }
         }

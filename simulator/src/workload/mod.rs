@@ -107,7 +107,7 @@ impl Client {
         let managers: Vec<_> = world.managers().flat_map(|node| &node.manager).collect();
         let manager = self.dice.pick(&managers);
         let addr = &manager
-            .ok_or_else(|| Error::unavailable("no manager"))?
+            .ok_or_else(|| Error::unavailable("no manager available"))?
             .addr;
         let channel = self.channels.entry(addr.clone()).or_insert_with(|| {
             let trust = Trust::Credentials(self.credentials.clone());
@@ -118,7 +118,7 @@ impl Client {
         let called = call(ControlClient::new(channel.clone()), request);
         match timeout(CALL_TIMEOUT, called).await {
             Ok(answer) => Ok(answer?.into_inner()),
-            Err(_) => Err(Error::new(Code::Timeout, "no answer")),
+            Err(_) => Err(Error::new(Code::Timeout, "request timed out")),
         }
     }
 

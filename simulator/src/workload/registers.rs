@@ -147,6 +147,6 @@ async fn repeat(client: &mut Client, request: WriteRequest, id: &str) {
             _ => return,
         },
     };
-    let what = format!("request {request_id} got the id {id}, and its repetition {answer}");
+    let what = format!("request {request_id} returned the id {id}, but its retry returned {answer}");
     story::fail("a request takes effect once", what);
 }

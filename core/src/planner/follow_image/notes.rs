@@ -18,8 +18,8 @@ pub fn notes(service: &Service, now: Nanos) -> Vec<String> {
     };
     let Some(tag) = followed_tag(container) else {
         return vec![format!(
-            "its image {} came from a manager's engine, so there is no tag to follow; try: skep \
-             service update --image {} {} asks the registry for it",
+            "its image {} came from a manager's engine, so it has no tag to follow; try: skep \
+             service update --image {} {} to resolve it from the registry",
             container.image,
             container.image,
             service.name()
@@ -27,14 +27,14 @@ pub fn notes(service: &Service, now: Nanos) -> Vec<String> {
     };
     let every = span(spec.follow_image_ns);
     let mut notes = vec![format!(
-        "follows {tag}: its registry is asked every {every}"
+        "follows {tag}: its registry is polled every {every}"
     )];
     let last = service.followed_image.clone().unwrap_or_default();
     if !last.error.is_empty() {
         let since = span(now.saturating_sub(last.error_at_ns));
         notes.push(format!(
-            "{tag} cannot be looked up, for {since}: {}; what runs stays, and the registry is asked \
-             again",
+            "lookups of {tag} have been failing for {since}: {}; the current image is kept, and \
+             the lookup will be retried",
             last.error
         ));
     }
@@ -55,16 +55,16 @@ pub fn notes(service: &Service, now: Nanos) -> Vec<String> {
         _ => String::new(),
     };
     let what = match last.template_version {
-        0 => format!("an update to {digest} was taken back {ago} ago{why}"),
-        _ => format!("{tag} moved to {digest} {ago} ago, which was taken back{why}"),
+        0 => format!("an update to {digest} was rolled back {ago} ago{why}"),
+        _ => format!("{tag} moved to {digest} {ago} ago, which was rolled back{why}"),
     };
     let or = match has_failed(&last) {
         true => " or the tasks' settings change",
         false => "",
     };
     notes.push(format!(
-        "{what}: that image is not tried again until the tag moves on{or}; skep service update \
-         --image {tag} {} installs it",
+        "{what}: that image will not be retried until the tag moves again{or}; skep service \
+         update --image {tag} {} installs it",
         service.name()
     ));
     notes

@@ -185,7 +185,7 @@ fn an_image_that_fails_is_taken_back_and_not_tried_again() {
         assert_eq!(answer(&mut lab, &found(2)), 0, "it was tried");
         let told = told(&lab);
         assert!(
-            told.contains("not tried again until the tag moves on"),
+            told.contains("will not be retried until the tag moves again"),
             "{told}"
         );
         let last = lab.world.service("web").unwrap().followed_image.clone();
@@ -362,7 +362,7 @@ fn a_registry_that_does_not_answer_is_recorded_once() {
     assert_eq!(answer(&mut lab, &lost(40_001)), 1);
     assert_eq!(answer(&mut lab, &lost(40_002)), 0, "the same error");
     assert!(
-        told(&lab).contains("refused; what runs stays"),
+        told(&lab).contains("refused; the current image is kept"),
         "{}",
         told(&lab)
     );

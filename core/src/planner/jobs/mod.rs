@@ -86,10 +86,10 @@ impl Planner {
                 service: service.name().to_owned(),
                 iteration: changed.job_status.map_or(0, |j| j.iteration),
                 what: match fired {
-                    job::Fired::Began => "is due and begins",
-                    job::Fired::Replaced => "is due and begins in place of the one before",
-                    job::Fired::Skipped => "goes on: the one that is due is skipped",
-                    job::Fired::Missed => "was the last: those that were due since are left out",
+                    job::Fired::Began => "started on schedule",
+                    job::Fired::Replaced => "started on schedule, replacing the previous run",
+                    job::Fired::Skipped => "is still active: skipping the scheduled run",
+                    job::Fired::Missed => "was the last: the runs scheduled since then were missed",
                 },
             });
             let applied = draft.put_service(changed);

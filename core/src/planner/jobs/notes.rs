@@ -35,7 +35,7 @@ pub(in crate::planner) fn notes(world: &World, service: &Service, now: Nanos) ->
     let status = service.schedule_status.clone().unwrap_or_default();
     for run in status.runs.iter().filter(|r| r.ended_at_ns == 0) {
         let since = span(now.saturating_sub(run.started_at_ns));
-        notes.push(format!("run {} goes on since {since}", run.iteration));
+        notes.push(format!("run {} has been active for {since}", run.iteration));
     }
     if let Some(run) = status.runs.iter().rfind(|r| r.ended_at_ns != 0) {
         notes.push(outcome(run, now));
@@ -55,7 +55,7 @@ pub(in crate::planner) fn notes(world: &World, service: &Service, now: Nanos) ->
             schedule.cron,
             service.name()
         ),
-        0 => format!("its schedule ({} {zone}) has no next time", schedule.cron),
+        0 => format!("its schedule ({} {zone}) has no upcoming runs", schedule.cron),
         at => format!(
             "runs again in {} ({} {zone})",
             span(at.saturating_sub(now)),
@@ -64,13 +64,13 @@ pub(in crate::planner) fn notes(world: &World, service: &Service, now: Nanos) ->
     });
     if status.missed > 0 {
         notes.push(format!(
-            "runs missed in all, which nobody could start in time: {}",
+            "total runs missed because they could not start in time: {}",
             status.missed
         ));
     }
     if status.skipped > 0 {
         notes.push(format!(
-            "runs skipped in all, because the one before went on: {}",
+            "total runs skipped because the previous run was still active: {}",
             status.skipped
         ));
     }
@@ -88,7 +88,7 @@ fn outcome(run: &JobRun, now: Nanos) -> String {
         );
     }
     if run.failed == 0 {
-        return format!("run {number} was ended {ago} ago after {took}, unfinished");
+        return format!("run {number} was stopped {ago} ago after {took}, unfinished");
     }
     format!(
         "run {number} failed {ago} ago after {took}, tasks: {} failed, {} completed",
@@ -113,7 +113,7 @@ fn given_up(world: &World, service: &Service, now: Nanos) -> Option<String> {
         format!(" ({error})")
     };
     Some(format!(
-        "{} is {}{why} and not tried again",
+        "{} is {}{why} and will not be retried",
         task.short_name(),
         skep_proto::names::Words::word(task.state())
     ))

@@ -58,15 +58,15 @@ pub fn obstacle(world: &World, service: &Service) -> Option<String> {
     let why = if spec.is_global() {
         "it is global: each node has its own task"
     } else if spec.is_job() {
-        "it is a job: its tasks end by themselves"
+        "it is a job: its tasks run to completion"
     } else if spec.stopped {
         "it is stopped"
     } else if strategy == PlacementStrategy::Binpack {
         "it is packed onto few nodes on purpose (placement strategy binpack)"
     } else if spec.containers().any(has_local_data) {
-        "its tasks have bind mounts or local volumes, and their data stays where it is"
+        "its tasks have bind mounts or local volumes, whose data would not move with them"
     } else if update::began(service).is_some() || update::is_paused(service) {
-        "an update of it is under way or paused"
+        "it has an update in progress or paused"
     } else {
         return None;
     };
@@ -145,7 +145,7 @@ pub fn mark(service: &Service, one: &Move, now: Nanos) -> TaskPatch {
         verdict: Some(Verdict {
             at_ns: now,
             summary: format!(
-                "is moved to even out {}: {} has {from} of its tasks, {} has {to}",
+                "is being moved to rebalance {}: {} has {from} of its tasks, {} has {to}",
                 service.name(),
                 one.from,
                 one.to

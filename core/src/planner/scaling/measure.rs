@@ -69,7 +69,7 @@ pub fn proposal(
     let prometheus = rule.prometheus.as_ref().zip(figures.prometheus);
     let prometheus = prometheus.map(|(measure, total)| {
         let target = measure.per_task;
-        let what = format!("Prometheus answers {total}, target {target} per task");
+        let what = format!("Prometheus reports {total}, target {target} per task");
         by_total(total, target, current, what)
     });
     let is_missing = (rule.cpu_percent > 0 && cpu.is_none())
@@ -118,7 +118,7 @@ fn by_use(
     let sum: f64 = known.iter().sum();
     let average = sum / size(known.len());
     let cause = format!(
-        "{name} use is {:.0}%, target {target_percent}%",
+        "{name} usage is {:.0}%, target {target_percent}%",
         average * 100.0
     );
     let ratio = average / target;

@@ -96,7 +96,7 @@ impl Scaler {
         self.window.push(at, asked_for.clamp(min, max));
         if !(min..=max).contains(&current) {
             let cause = match peak.filter(|_| current < min && min > rule.min) {
-                Some(peak) => format!("at least {min} replicas from {} on", peak.cron),
+                Some(peak) => format!("schedule {} requires at least {min} replicas", peak.cron),
                 None => format!("between {} and {} replicas are allowed", rule.min, rule.max),
             };
             return Some(Change {

@@ -75,7 +75,7 @@ fn replicas_follow_the_ratio_of_use_and_target() {
     let four = service(4, cpu_rule());
     let change = at_once(&four, &figures(&[80, 80, 80, 80])).unwrap();
     assert_eq!(change.replicas, 7);
-    assert_eq!(change.cause, "CPU use is 80%, target 50%");
+    assert_eq!(change.cause, "CPU usage is 80%, target 50%");
     assert_eq!(
         at_once(&four, &figures(&[54, 54, 54, 54])),
         None,
@@ -186,7 +186,7 @@ fn limits_and_peaks_hold_whatever_the_load_is() {
     let change = at(33).unwrap();
     assert_eq!(
         (change.replicas, change.cause.as_str()),
-        (10, "at least 10 replicas from 0 8 * * * on")
+        (10, "schedule 0 8 * * * requires at least 10 replicas")
     );
     assert_eq!(at(43), None, "19:00");
 }

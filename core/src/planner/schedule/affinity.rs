@@ -155,7 +155,7 @@ impl Affinities {
                 let topology = Label::read(&rule.topology);
                 rules.push(Rule {
                     text: format!(
-                        "away from {}{}, as {} asks",
+                        "away from {}{}, as {} requires",
                         other.name(),
                         at(&rule.topology),
                         other.name()

@@ -55,10 +55,10 @@ impl Constraint {
             return Err(invalid(format!("value '{value}' is invalid")));
         }
         let key = Key::parse(key_text)
-            .ok_or_else(|| invalid(format!("key '{key_text}' is not one that nodes have")))?;
+            .ok_or_else(|| invalid(format!("key '{key_text}' is not a node attribute")))?;
         if key == Key::Ip && Network::parse(value).is_none() {
             return Err(invalid(format!(
-                "value '{value}' is invalid: node.ip is compared with an IP address or a CIDR"
+                "value '{value}' is invalid: node.ip must be an IP address or a CIDR"
             )));
         }
         Ok(Self {
@@ -154,7 +154,7 @@ pub fn normal_arch(arch: &str) -> String {
 }
 
 fn invalid(message: impl Into<String>) -> Error {
-    Error::invalid("", message).hint(format!("write KEY==VALUE or KEY!=VALUE; keys are {KEYS}"))
+    Error::invalid("", message).hint(format!("use KEY==VALUE or KEY!=VALUE; valid keys are {KEYS}"))
 }
 
 fn is_key(text: &str) -> bool {

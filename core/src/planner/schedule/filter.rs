@@ -344,16 +344,16 @@ impl Wants {
         };
         match refused {
             Refused::State(NodeState::Down) => "down".to_owned(),
-            Refused::State(NodeState::Unknown) => "not heard of yet".to_owned(),
+            Refused::State(NodeState::Unknown) => "not connected yet".to_owned(),
             Refused::State(state) => state.word().to_owned(),
             Refused::Availability(Availability::Drain) => "drained".to_owned(),
             Refused::Availability(Availability::Pause) => "paused".to_owned(),
             Refused::Availability(other) => other.word().to_owned(),
-            Refused::EngineUnavailable => "with an engine that does not answer".to_owned(),
+            Refused::EngineUnavailable => "with an unresponsive engine".to_owned(),
             Refused::OutOfDisk => "out of disk space".to_owned(),
             Refused::Constraint(i) => match self.constraints.get(*i) {
                 Some(Ok(constraint)) => format!("constraint {constraint} not met"),
-                Some(Err(text)) => format!("constraint {text} cannot be read"),
+                Some(Err(text)) => format!("constraint {text} is invalid"),
                 None => "constraint not met".to_owned(),
             },
             Refused::Platform => {
@@ -379,13 +379,13 @@ impl Wants {
             ),
             Refused::MaxReplicas => format!(
                 "{} max replicas per node ({})",
-                pick("has its", "have their"),
+                pick("has reached", "have reached"),
                 self.max_replicas
             ),
             Refused::Plugin { kind, name } => format!("without {kind} driver {name}"),
             Refused::Generic(short) => format!("short of {}", short.wanted),
             Refused::Encryption(_) => format!(
-                "without WireGuard, which network {} is encrypted with",
+                "without WireGuard, which encrypted network {} requires",
                 self.encrypted.as_deref().unwrap_or_default()
             ),
             Refused::Affinity(i) => match self.rules.get(*i) {
@@ -398,7 +398,7 @@ impl Wants {
             Refused::Permission(what) => {
                 format!("{} not allow tasks with {what}", pick("does", "do"))
             }
-            Refused::Kept => "kept for a task of a higher priority".to_owned(),
+            Refused::Kept => "reserved for a higher-priority task".to_owned(),
             Refused::Volume { home, .. } => {
                 format!("without its volume, which is on node {home}")
             }

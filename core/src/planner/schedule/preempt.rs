@@ -182,9 +182,9 @@ impl Planner {
     fn push_out(&mut self, draft: &mut Draft, victim: &Arc<Task>, wanted: &Task, priority: i32) {
         let own = priority_of(draft, victim);
         let status = TaskStatus {
-            message: "pushed out by a task of a higher priority".to_owned(),
+            message: "preempted by a higher-priority task".to_owned(),
             error: format!(
-                "made room for {}, whose priority is {priority}; its own is {own}",
+                "preempted by {}, whose priority is {priority}; its own is {own}",
                 wanted.short_name()
             ),
             ..victim.status.clone().unwrap_or_default()

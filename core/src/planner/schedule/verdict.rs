@@ -80,7 +80,7 @@ impl Tally {
             Some(volume) => format!("skep volume move {} NODE", volume.name),
             None if pinned_to(world, task).is_none() => String::new(),
             None => format!(
-                "skep service update --reset-home {} {} (gives the volume up)",
+                "skep service update --reset-home {} {} (abandons the volume)",
                 task.slot, task.service_name
             ),
         };
@@ -167,7 +167,7 @@ impl Tally {
             ));
         }
         let summary = match (lines.is_empty(), pinned) {
-            (true, _) => "no suitable node: the swarm has none".to_owned(),
+            (true, _) => "no suitable node: the swarm has no nodes".to_owned(),
             (false, true) => lines.join("; "),
             (false, false) => format!("no suitable node: {}", lines.join("; ")),
         };
@@ -284,7 +284,7 @@ fn remedy(wants: &Wants, refused: &Refused, node: &str, many: bool) -> String {
         Refused::State(NodeState::Down) => {
             format!("start the skep daemon on {node}, or add a node: skep swarm join-token worker")
         }
-        Refused::State(_) => format!("wait for {node} to be heard of: skep node ls"),
+        Refused::State(_) => format!("wait for {node} to connect: skep node ls"),
         Refused::Availability(Availability::Drain | Availability::Pause) => {
             format!("skep node update --availability active {node}")
         }
@@ -322,15 +322,15 @@ fn remedy(wants: &Wants, refused: &Refused, node: &str, many: bool) -> String {
         }
         Refused::Plugin { kind, name } => format!("install the {kind} driver {name} on a node"),
         Refused::Encryption(why) if why.is_empty() => {
-            format!("wait for {node} to say whether it can, or update skep there")
+            format!("wait for {node} to report WireGuard support, or upgrade skep there")
         }
         Refused::Encryption(why) => format!("on {node}: {why}"),
         Refused::Generic(short) if short.kind == GPU_KIND => {
             "add a node with GPUs: skep swarm join-token worker".to_owned()
         }
         Refused::Generic(short) => format!(
-            "start the daemon of a node with --generic-resource {}=N, or ask for fewer: \
-             skep service update --generic-resource-rm {} {service}",
+            "start a node's daemon with --generic-resource {}=N, or request fewer: skep service \
+             update --generic-resource-rm {} {service}",
             short.kind, short.kind
         ),
         Refused::Affinity(i) => match wants.rules.get(*i) {
@@ -345,7 +345,7 @@ fn remedy(wants: &Wants, refused: &Refused, node: &str, many: bool) -> String {
             let node = if many { "NODE" } else { node };
             format!("skep node update --allow {what} {node}")
         }
-        Refused::Kept => "wait, or raise its own: skep service update --priority".to_owned(),
+        Refused::Kept => "wait, or raise the service's priority: skep service update --priority".to_owned(),
         Refused::Volume { remedy, .. } => remedy.clone(),
         Refused::StaleCopy(volume) => format!("skep volume rm {node}/{volume} (deletes that copy)"),
     }

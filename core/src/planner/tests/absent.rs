@@ -63,7 +63,7 @@ fn a_worker_that_is_down_for_long_is_removed_with_its_reason() {
     let said = watch(&mut lab, NOTE_EVERY_NS);
     assert!(
         said.starts_with(
-            "n3 removed: it was down for 2 h, and this swarm forgets workers after 2 h"
+            "n3 removed: it was down for 2 h, and this swarm removes workers after 2 h"
         ),
         "{said}"
     );
@@ -149,7 +149,7 @@ fn the_only_volume_of_a_slot_keeps_its_node() {
     let notes = explain(&lab.world, &home, lab.now).unwrap().notes;
     assert_eq!(
         notes[1],
-        "it is not forgotten, because it has the only volumes of db.1"
+        "it is not removed automatically, because it has the only volumes of db.1"
     );
     assert!(notes[2].contains("--reset-home 1 db"), "{notes:?}");
     lab.remove(Kind::Service, "db");
@@ -179,7 +179,7 @@ fn half_of_all_nodes_at_once_are_a_fault_and_no_departure() {
     assert!(is_there(&lab, "n3"));
     let notes = explain(&lab.world, "n3", lab.now).unwrap().notes;
     assert!(
-        notes[1].starts_with("it is removed from the swarm in"),
+        notes[1].starts_with("it will be removed from the swarm in"),
         "{notes:?}"
     );
     watch(&mut lab, 2 * HOUR);

@@ -183,7 +183,7 @@ fn a_full_network_is_told_and_filled_up_when_somebody_leaves() {
     for task in waits(&lab) {
         assert_eq!(
             task.verdict.unwrap().summary,
-            "no address is left on network back: all 5 are in use"
+            "network back has no free addresses: all 5 are in use"
         );
     }
     lab.obey();
@@ -275,8 +275,8 @@ fn an_encrypted_network_is_for_nodes_that_can_encrypt() {
     let verdict = task.verdict.as_ref().unwrap();
     assert_eq!(
         verdict.summary,
-        "no suitable node: 2 nodes without WireGuard, which network back is encrypted with; \
-         1 node without WireGuard, which network back is encrypted with"
+        "no suitable node: 2 nodes without WireGuard, which encrypted network back requires; \
+         1 node without WireGuard, which encrypted network back requires"
     );
     assert_eq!(verdict.refusals[0].remedy, format!("on n2: {why}"));
 

@@ -73,7 +73,7 @@ fn a_task_hands_its_address_on_when_it_has_ended() {
     let verdict = waiting(&lab).verdict.unwrap().summary;
     assert_eq!(
         verdict,
-        "address 10.9.0.50 on network back is db.1's until that has ended"
+        "address 10.9.0.50 on network back is held by db.1 until that task ends"
     );
     lab.report(&first, TaskState::Shutdown);
     lab.obey();
@@ -98,7 +98,7 @@ fn a_task_hands_its_address_on_when_it_has_ended() {
     lab.pass(60 * crate::planner::testing::SECOND);
     let verdict = waiting(&lab).verdict.unwrap();
     assert!(
-        verdict.summary.contains("which is lost"),
+        verdict.summary.contains("which is down"),
         "{}",
         verdict.summary
     );
@@ -150,6 +150,6 @@ fn a_task_may_wait_for_the_address_of_another_slot() {
     let verdict = lab.task("db", 1).verdict.unwrap().summary;
     assert_eq!(
         verdict,
-        "address 10.9.0.51 on network back is db.2's until that has ended"
+        "address 10.9.0.51 on network back is held by db.2 until that task ends"
     );
 }

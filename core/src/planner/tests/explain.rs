@@ -21,7 +21,7 @@ fn pending_tasks_are_explained_with_a_remedy() {
     assert_eq!(
         explanation.notes,
         [
-            "web.3: no suitable node: 2 nodes have their max replicas per node (1)",
+            "web.3: no suitable node: 2 nodes have reached max replicas per node (1)",
             "try: skep service update --replicas-max-per-node MORE web",
         ]
     );
@@ -70,7 +70,7 @@ fn a_restart_that_is_waited_for_is_named_with_its_time() {
     let explanation = explain(&lab.world, "web", lab.now).unwrap();
     assert_eq!(
         explanation.headline,
-        "web: 0 of 1 running; 1 waits to start again"
+        "web: 0 of 1 running; 1 waits to restart"
     );
     assert_eq!(explanation.notes, ["web.1: restarts in 4.0 s: failed"]);
     let task = explain(&lab.world, lab.task("web", 1).id(), lab.now).unwrap();
@@ -94,7 +94,7 @@ fn tasks_that_are_over_and_nodes_that_are_silent_are_told() {
     assert_eq!(
         notes,
         [
-            "job.1: is complete and not started again: restart condition none".to_owned(),
+            "job.1: is complete and will not be restarted: restart condition none".to_owned(),
             format!(
                 "{node} lost its connection 2.0 s ago: its tasks are left alone until it is back or down"
             ),
@@ -125,7 +125,7 @@ fn all_that_is_wrong_is_found_with_its_cause() {
     lab.obey();
     let find = |lab: &Lab, id: &str| explain(&lab.world, id, lab.now).unwrap();
     let all = find(&lab, "");
-    assert_eq!(all.notes, ["looked at 2 services, 2 nodes"]);
+    assert_eq!(all.notes, ["checked 2 services, 2 nodes"]);
     let [db] = &all.problems[..] else {
         panic!("{all:?}");
     };
@@ -139,7 +139,7 @@ fn all_that_is_wrong_is_found_with_its_cause() {
     );
 
     let shop = find(&lab, "shop");
-    assert_eq!(shop.headline, "shop: 0 of 1 services are as they should be");
+    assert_eq!(shop.headline, "shop: 0 of 1 services are healthy");
     assert_eq!(shop.problems, all.problems);
 
     let id = lab.world.nodes().next().unwrap().id().to_owned();
@@ -147,7 +147,7 @@ fn all_that_is_wrong_is_found_with_its_cause() {
     lab.now += 3 * SECOND;
     let down = find(&lab, "").problems.remove(0);
     assert_eq!(down.about, format!("node {id}"));
-    assert!(down.what.starts_with("is down, for 3.0 s"), "{down:?}");
+    assert!(down.what.starts_with("has been down for 3.0 s"), "{down:?}");
     let node = find(&lab, &id);
     assert!(
         node.headline.starts_with(&format!("{id} is down")),
@@ -167,7 +167,7 @@ fn a_crash_loop_is_a_problem_also_while_its_task_runs() {
         lab.report(&lab.task("web", 1), TaskState::Failed);
         lab.obey();
     }
-    let told = ["web.1: runs again, but failed 3 times in a row, last: failed"];
+    let told = ["web.1: is running again, but failed 3 times in a row, last: failed"];
     let web = problems(&lab).remove(0);
     assert_eq!(web.what, "1 of 1 running");
     assert_eq!(web.notes, told);

@@ -36,7 +36,7 @@ fn a_held_slot_is_empty_until_its_holder_is_done_or_gone() {
     let (before, home) = (lab.task("db", 1), lab.task("db", 1).node_id);
     hold(&mut lab, 30);
     let said = lab.obey();
-    assert!(said.contains("its volumes are copied"), "{said}");
+    assert!(said.contains("its volumes are being copied"), "{said}");
     assert_eq!(lab.live("db").len(), 1, "only the other slot has a task");
     lab.pass(20 * SECOND);
     hold(&mut lab, 30);

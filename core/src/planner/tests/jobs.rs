@@ -111,7 +111,7 @@ fn a_task_that_fails_is_tried_again_in_its_slot_and_one_that_completes_is_not() 
     assert_eq!((run.succeeded, run.completed, run.failed), (false, 0, 1));
     let told = notes(&lab, "mail");
     assert!(
-        told.contains("not tried again") && told.contains("run 1 failed"),
+        told.contains("will not be retried") && told.contains("run 1 failed"),
         "{told}"
     );
 
@@ -226,7 +226,7 @@ fn a_schedule_runs_in_time_and_keeps_so_many_finished_runs() {
     for run in 1..=4 {
         let said = lab.pass(10 * SECOND);
         assert!(
-            said.contains(&format!("run {run} is due and begins")),
+            said.contains(&format!("run {run} started on schedule")),
             "{said}"
         );
         end(&mut lab, "backup", TaskState::Complete);

@@ -35,7 +35,7 @@ fn tasks_wait_until_as_many_as_wanted_of_the_other_are_healthy() {
     assert_eq!(message(&lab, "web"), "waiting for db (healthy)");
     let told = explain(&lab.world, "web", lab.now).unwrap();
     assert!(
-        told.headline.contains("2 wait for what it depends on"),
+        told.headline.contains("2 wait for dependencies"),
         "{}",
         told.headline
     );

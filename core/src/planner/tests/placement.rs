@@ -297,7 +297,7 @@ fn away_holds_for_both_services() {
     lab.scale("noisy", 6);
     lab.decide();
     assert!(
-        summary(&lab, "noisy").contains("1 node not away from db, as db asks"),
+        summary(&lab, "noisy").contains("1 node not away from db, as db requires"),
         "{}",
         summary(&lab, "noisy")
     );
@@ -451,7 +451,7 @@ fn preemption_pushes_out_the_fewest_and_lowest() {
     });
     let said = lab.decide();
     assert!(
-        said.contains("it makes room for a task of a higher priority"),
+        said.contains("it was preempted by a higher-priority task"),
         "{said}"
     );
     let pushed: Vec<_> = lab
@@ -464,7 +464,7 @@ fn preemption_pushes_out_the_fewest_and_lowest() {
     let status = pushed[0].status.as_ref().unwrap();
     assert_eq!(
         status.error,
-        "made room for high.1, whose priority is 10; its own is 0"
+        "preempted by high.1, whose priority is 10; its own is 0"
     );
     lab.obey();
     assert_eq!(lab.task("high", 1).state(), TaskState::Running);

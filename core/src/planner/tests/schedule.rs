@@ -212,7 +212,7 @@ fn a_node_has_no_more_replicas_than_allowed() {
     assert_eq!(lab.spread("web"), [2, 2]);
     assert_eq!(
         verdict(&lab, "web").summary,
-        "no suitable node: 2 nodes have their max replicas per node (2)"
+        "no suitable node: 2 nodes have reached max replicas per node (2)"
     );
 }
 
@@ -275,7 +275,7 @@ fn an_empty_swarm_is_said_to_be_empty() {
     lab.decide();
     assert_eq!(
         verdict(&lab, "web").summary,
-        "no suitable node: the swarm has none"
+        "no suitable node: the swarm has no nodes"
     );
 }
 

@@ -21,9 +21,9 @@ fn a_service_that_would_fit_into_no_log_entry_stays_as_it_is() {
         });
     }
     let said = lab.decide();
-    let left_out: Vec<&str> = said.lines().filter(|l| l.contains("stays as")).collect();
+    let left_out: Vec<&str> = said.lines().filter(|l| l.contains("too large")).collect();
     assert_eq!(left_out.len(), 1, "{said}");
-    assert!(left_out[0].starts_with("large stays as it is"), "{said}");
+    assert!(left_out[0].starts_with("cannot change large:"), "{said}");
     let ports = |name: &str| lab.world.service(name).unwrap().ports.len();
     assert_eq!((ports("small"), ports("large")), (1, 0));
     assert_eq!(lab.task("large", 1).node_id, "n1", "the rest is decided");

@@ -375,7 +375,7 @@ fn an_update_whose_way_back_was_removed_is_paused_in_words() {
     let (state, said) = status(&lab);
     assert_eq!(state, State::Paused, "{said}");
     assert!(
-        said.contains("not rolled back: the previous spec refers to key, which was removed"),
+        said.contains("cannot roll back: the previous spec refers to key, which was removed"),
         "{said}"
     );
     assert_eq!(
@@ -493,7 +493,7 @@ fn an_update_that_finds_no_node_ends_as_its_failure_action_says() {
         assert_eq!(status(&lab).0, State::Updating, "{action:?}");
         lab.pass(1);
         let said = status(&lab).1;
-        let why = "does not run after 60 s: no suitable node";
+        let why = "is still not running after 60 s: no suitable node";
         assert!(
             said.contains(why) || action == FailureAction::Continue,
             "{said}"

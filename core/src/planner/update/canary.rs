@@ -53,7 +53,7 @@ impl Planner {
                     state: State::Updating.into(),
                     promoted: true,
                     done: progress.done(status),
-                    message: "update in progress: the canaries were promoted by themselves"
+                    message: "update in progress: the canaries were promoted automatically"
                         .to_owned(),
                     ..status.clone()
                 },
@@ -76,8 +76,8 @@ impl Planner {
                     state: State::Canary.into(),
                     done: progress.done(status),
                     message: format!(
-                        "canary: {well}; go on with skep service promote {name}, \
-                         or back with skep service abort {name}"
+                        "canary: {well}; continue with skep service promote {name}, or revert \
+                         with skep service abort {name}"
                     ),
                     ..status.clone()
                 },

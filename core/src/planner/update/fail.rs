@@ -120,7 +120,7 @@ impl Planner {
                 };
                 // Tasks of the previous spec could not start, so new tasks that run are kept.
                 why.push_str(&format!(
-                    "; it is not rolled back: the previous spec refers to {}, which was removed",
+                    "; cannot roll back: the previous spec refers to {}, which was removed",
                     gone.name
                 ));
                 (State::Paused, "update paused")
@@ -168,7 +168,7 @@ impl Planner {
             };
             return (
                 task.id().to_owned(),
-                format!(": {} does not run after {limit}: {what}", task.short_name()),
+                format!(": {} is still not running after {limit}: {what}", task.short_name()),
             );
         }
         let task = draft.world.task(&status.failed_task);

@@ -173,13 +173,13 @@ pub(crate) fn requested<'a>(
             .filter(|v| v.kind() == VolumeKind::Single);
         let error = match record.is_some_and(|record| current_node(world, record).is_none()) {
             true => Error::precondition(format!("volume {name} has no current copy to back up"))
-                .hint("skep explain says where its data is"),
+                .hint("skep explain shows where its data is"),
             false => Error::precondition(format!(
                 "no service has scheduled backups of volume {name}"
             ))
             .hint(format!(
-                "skep service update --volume-backup sets them up; skep volume backup {name} \
-                     FILE writes a single one"
+                "skep service update --volume-backup schedules them; skep volume backup {name} \
+                 FILE writes a one-off backup"
             )),
         };
         return Err(error.on(format!("volume {name}")));

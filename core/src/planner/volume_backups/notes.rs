@@ -29,8 +29,8 @@ fn lacks_place(world: &World, is_wanted: bool) -> bool {
 pub fn warning(world: &World, spec: &ServiceSpec) -> Option<String> {
     lacks_place(world, !spec.volume_backups.is_empty()).then(|| {
         format!(
-            "the volumes of {} are not backed up yet, because the swarm has no place for backups; an \
-             administrator names one: {REMEDY}",
+            "the volumes of {} are not backed up yet, because the swarm has no backup \
+             destination; an administrator can set one: {REMEDY}",
             spec.name
         )
     })
@@ -71,13 +71,13 @@ pub(super) fn left_out(world: &World, service: &Service) -> usize {
 /// Says that so many volumes of a service are not backed up because it has too many; `None` if all are.
 fn too_many(spec: &ServiceSpec, left_out: usize) -> Option<String> {
     let remedy = match spec.is_global() {
-        true => "divide the nodes among several services, with constraints",
-        false => "divide its tasks among several services",
+        true => "split the nodes across several services, using constraints",
+        false => "split its tasks across several services",
     };
     (left_out > 0).then(|| {
         format!(
-            "{left_out} volumes of {} are not backed up, because a service has at most \
-             {SLOT_BACKUPS_MAX} that are: {remedy}",
+            "{left_out} volumes of {} are not backed up, because the limit is {SLOT_BACKUPS_MAX} \
+             per service: {remedy}",
             spec.name
         )
     })
@@ -95,7 +95,7 @@ pub(in crate::planner) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
         return vec![Problem {
             about: "backups of volumes".to_owned(),
             what: format!(
-                "none are written, because the swarm has no place for them: {} asked for some",
+                "none are written, because the swarm has no backup destination: requested by {}",
                 named(&services)
             ),
             notes: vec![format!("try: {REMEDY}")],

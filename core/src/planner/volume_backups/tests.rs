@@ -151,7 +151,7 @@ fn nothing_is_due_while_the_service_stands_still_or_there_is_no_place() {
     assert!(warning(&lab.world, &asked).unwrap().contains("--backup-to"));
     let told = explain(&lab.world, "", lab.now).unwrap().problems;
     let about = told.iter().find(|p| p.about == "backups of volumes");
-    assert!(about.unwrap().what.ends_with("db asked for some"));
+    assert!(about.unwrap().what.ends_with("requested by db"));
     lab.pass(2 * HOUR);
     has_place(&mut lab, Some("/srv"));
     lab.decide();

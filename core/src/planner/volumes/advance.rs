@@ -194,7 +194,7 @@ impl<'a> Step<'a> {
             && self.moving.volumes.iter().all(|volume| !volume.removing);
         let running = self.active_on(&state.from_node_id);
         let problem = if !is_intact || !self.moving.is_on(&state.from_node_id) {
-            format!("the copy on {from} was removed or given up")
+            format!("the copy on {from} was removed or abandoned")
         } else if state.automatic && state.stage() == Stage::Copying && !is_needed() {
             "the move is no longer needed".to_owned()
         } else if self.is_lost(&state.from_node_id, COPY_DOWN_NS_MAX) {
@@ -244,7 +244,7 @@ impl<'a> Step<'a> {
         let state = self.moving.state.clone();
         let (_, to) = self.hosts();
         if !self.moving.is_on(&state.to_node_id) || self.moving.volumes.iter().any(|v| v.removing) {
-            return self.keep_both("another copy was chosen, or it was removed, meanwhile");
+            return self.keep_both("another copy was chosen or the volume was removed in the meantime");
         }
         if self.world.node(&state.to_node_id).is_none() {
             return self.go_back(&format!("{to} was removed from the swarm"));
@@ -261,14 +261,14 @@ impl<'a> Step<'a> {
         let running = self.active_on(&state.to_node_id);
         if state.served {
             self.keep_both(&format!(
-                "it fails there ({}), and may have newer data",
+                "it failed there ({}) and may have newer data",
                 state.error
             ));
         } else if running.is_empty() {
             self.go_back(&state.error);
         } else if self.stop_is_overdue(&running) {
             self.keep_both(&format!(
-                "it fails there ({}), and does not stop",
+                "it failed there ({}) and did not stop",
                 state.error
             ));
         }
@@ -332,7 +332,7 @@ impl<'a> Step<'a> {
     /// Stops the tasks on the target so that the volumes can go back, unless they may have served.
     fn turn_back(&mut self, why: &str) {
         if self.moving.state.served {
-            return self.keep_both(&format!("it fails there ({why}), and may have newer data"));
+            return self.keep_both(&format!("it failed there ({why}) and may have newer data"));
         }
         self.moving.explain(why, String::new());
         self.moving.enter(Stage::Returning, self.now);
@@ -353,8 +353,8 @@ impl<'a> Step<'a> {
             self.subject()
         );
         let hint = format!(
-            "it waits for {to}; to continue with the old copy: skep volume recover --from {from} {first}, \
-             or skep node rm {to} if that is gone for good"
+            "it is waiting for {to}; to continue with the old copy: skep volume recover --from \
+             {from} {first}, or skep node rm {to} if that node is gone for good"
         );
         self.moving.explain(&error, hint);
     }
@@ -365,7 +365,7 @@ impl<'a> Step<'a> {
         let source = self.world.node(&state.from_node_id);
         let Some(source) = source.filter(|node| self.moving.has_copies(node.id(), State::Previous))
         else {
-            return self.keep_both(&format!("it cannot run there ({why}), nor go back"));
+            return self.keep_both(&format!("it cannot run there ({why}) or move back"));
         };
         let (from, to) = self.hosts();
         // A node that is out of contact may have started a container unseen.
@@ -377,7 +377,7 @@ impl<'a> Step<'a> {
             let removal = self.removal(&to);
             (
                 State::Outdated,
-                format!("{to} keeps what was written there; if nobody needs it: {removal}"),
+                format!("{to} keeps the data written there; if it is not needed: {removal}"),
             )
         } else {
             let first = state.volumes.first().cloned().unwrap_or_default();
@@ -387,7 +387,7 @@ impl<'a> Step<'a> {
             )
         };
         let error = format!(
-            "{} does not start on {to}, and is back on {from} with its data from there: {why}",
+            "{} failed to start on {to}, and is back on {from} with its original data: {why}",
             self.subject()
         );
         self.moving.switch_back(source, kept);
@@ -409,7 +409,7 @@ impl<'a> Step<'a> {
             self.subject()
         );
         let hint = format!(
-            "to take it back with its newest data: {}, then skep volume move {first} {from}; with \
+            "to move it back with its newest data: {}, then skep volume move {first} {from}; with \
              the old copy: skep volume recover --from {from} {first}",
             self.removal(&from)
         );

@@ -104,7 +104,7 @@ impl Planner {
                 }
                 Err(None | Some((_, Obstacle::Unsuitable(_)))) => (
                     Stage::Stranded,
-                    "no other node may run its tasks".to_owned(),
+                    "no other node can run its tasks".to_owned(),
                     String::new(),
                 ),
                 Err(Some((node, obstacle))) => {

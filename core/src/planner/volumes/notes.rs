@@ -61,9 +61,9 @@ fn ways_on(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
             format!("try: skep volume recover {name} restores that backup on another node"),
         ],
         None => vec![
-            format!("no backup of {name} is known"),
+            format!("{name} has no known backup"),
             format!(
-                "try: skep volume recover {name} FILE restores a backup of yours on another node"
+                "try: skep volume recover {name} FILE restores your own backup on another node"
             ),
         ],
     };
@@ -112,10 +112,10 @@ fn of_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(String, V
         Stage::Finishing => under_way("the last changes are being copied"),
         Stage::Starting if error.is_empty() => under_way("its tasks are starting there"),
         Stage::Starting => error.clone(),
-        Stage::Returning => format!("it is going back from {to} to {from}: {error}"),
+        Stage::Returning => format!("it is moving back from {to} to {from}: {error}"),
         Stage::Failed if moving.automatic && holder(volume) == Some(&moving.from_node_id) => {
             format!(
-                "its move off {from} failed, and is retried in {}: {error}",
+                "its move off {from} failed and will be retried in {}: {error}",
                 span(moving.retry_at_ns.saturating_sub(now))
             )
         }
@@ -202,7 +202,7 @@ pub(in crate::planner) fn notes_of_service(
             {
                 notes.push(format!(
                 "volume {} has a copy on each node, because other tasks mount it elsewhere: this \
-                 service may start on another one",
+                 service may start with a different copy",
                 volume.name
             ));
             }

@@ -73,7 +73,7 @@ pub(in crate::planner) fn spot(world: &World, task: &Task) -> Spot {
             .current()
             .is_some_and(|copy| copy.missing || world.node(&copy.node_id).is_none());
         if let Some(loss) = loss(world, volume).filter(|_| is_gone) {
-            return nowhere(format!("waits for volume {name}: {loss}"));
+            return nowhere(format!("waiting for volume {name}: {loss}"));
         }
         let others = volume.copies.iter().filter(|c| c.state() != State::Current);
         stale.extend(others.map(|copy| (copy.node_id.clone(), name.clone())));
@@ -81,7 +81,7 @@ pub(in crate::planner) fn spot(world: &World, task: &Task) -> Spot {
             (Some(needed), Some(node)) if needed != node => {
                 let (needed, node) = (host(needed), host(node));
                 return Spot::Nowhere {
-                    reason: format!("has to run on {needed}, but volume {name} is on {node}"),
+                    reason: format!("must run on {needed}, but volume {name} is on {node}"),
                     remedy: format!("skep volume move {name} {needed}"),
                 };
             }
@@ -93,7 +93,7 @@ pub(in crate::planner) fn spot(world: &World, task: &Task) -> Spot {
         Some(node) => match stale.get(&node) {
             Some(name) => Spot::Nowhere {
                 reason: format!(
-                    "has to run on {}, which has an outdated copy of volume {name}",
+                    "must run on {}, which has an outdated copy of volume {name}",
                     host(&node)
                 ),
                 remedy: format!("skep volume rm {}/{name} (deletes that copy)", host(&node)),

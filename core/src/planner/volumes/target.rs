@@ -130,7 +130,7 @@ impl Group {
                 Some(format!("volume {name} is being removed"))
             } else if !volume.options.is_empty() || !matches!(volume.driver.as_str(), "" | "local")
             {
-                Some(format!("volume {name} has a driver or options of its own"))
+                Some(format!("volume {name} has a custom driver or options"))
             } else {
                 None
             }
@@ -280,12 +280,12 @@ impl Obstacle {
     pub fn explain(&self, node: &str) -> (String, String) {
         match self {
             Self::Copy(volume) => (
-                format!("{node} has another volume {volume}"),
-                format!("if nobody needs that one: skep volume rm {node}/{volume}"),
+                format!("{node} already has a different volume named {volume}"),
+                format!("if that one is not needed: skep volume rm {node}/{volume}"),
             ),
             Self::Busy(why) | Self::Unsuitable(why) => (
                 format!("its tasks cannot run on {node}: {why}"),
-                "make room on another node, or add one: skep swarm join-token worker".to_owned(),
+                "free up capacity on another node, or add one: skep swarm join-token worker".to_owned(),
             ),
         }
     }
