@@ -77,7 +77,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                         }
                     }
                     Some(Item::Gap(gap)) => ui.warning(&format!(
-                        "the records of manager {} are missing: {}",
+                        "audit records from manager {} are missing: {}",
                         gap.manager, gap.reason
                     )),
                     Some(Item::Live(_)) | None => {}
@@ -85,7 +85,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 continue;
             }
             Ok(None) if !args.follow => return Ok(()),
-            Ok(None) => Error::unavailable("the manager ended the stream"),
+            Ok(None) => Error::unavailable("the manager closed the stream"),
             Err(status) => Error::from(status),
         };
         if !args.follow || error.code() != Code::Unavailable {
@@ -116,7 +116,7 @@ impl Format {
         match self {
             Self::Line => Ok(line(record)),
             Self::Json => serde_json::to_string(&Record::from(record))
-                .map_err(|e| Error::internal(format!("a record cannot be written as JSON: {e}"))),
+                .map_err(|e| Error::internal(format!("failed to encode a record as JSON: {e}"))),
             Self::Template(template) => template.render(&Record::from(&printable(record))),
         }
     }

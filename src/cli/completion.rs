@@ -35,7 +35,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     let shell = shells.completer(&args.shell).ok_or_else(|| {
         CommandError::usage(Error::invalid(
             "SHELL",
-            format!("{} is unknown", args.shell),
+            format!("unsupported shell {}", args.shell),
         ))
     })?;
     let mut script = Vec::new();

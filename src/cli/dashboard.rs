@@ -43,7 +43,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.flush()?;
     }
     tokio::select! {
-        () = dashboard.serve() => Err(Error::internal("the page is not served any more").into()),
+        () = dashboard.serve() => Err(Error::internal("the dashboard server has stopped").into()),
         stopped = tokio::signal::ctrl_c() => stopped.map_err(CommandError::from),
     }
 }

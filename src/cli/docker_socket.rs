@@ -31,7 +31,7 @@ pub enum Command {
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
     let Target::Socket(local) = session.target()? else {
         return Err(
-            Error::precondition("this command is about a host, and a context is in use")
+            Error::precondition("this command acts on the local host and cannot be used with a context")
                 .hint("run it on that host, as root, with --context default")
                 .into(),
         );
@@ -41,7 +41,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
     let daemon_runs = answers(&task_socket(&local)).await;
     match command {
         Command::Link if !daemon_runs => {
-            return Err(Error::unavailable("this host's daemon is not running")
+            return Err(Error::unavailable("the local daemon is not running")
                 .hint("start it: systemctl start skep")
                 .into());
         }
@@ -54,7 +54,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
                 return Err(error.into());
             }
             ui.status(&format!(
-                "{path} now answers for the swarm and the engine; the engine alone is at {}",
+                "{path} now serves both the swarm and the engine; the engine's own socket is {}",
                 link.engine().display()
             ));
         }
@@ -64,7 +64,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
                 link.restore()?;
             }
             wait(&link, false, session.timeout()).await?;
-            ui.status(&format!("{path} no longer answers for the swarm"));
+            ui.status(&format!("{path} no longer serves the swarm"));
         }
         Command::Status => ui.line(match link.is_wanted() {
             true if link.exists() && daemon_runs => "linked",
@@ -85,10 +85,10 @@ async fn wait(link: &Link, exists: bool, timeout: Duration) -> Result<()> {
     while link.exists() != exists {
         if start.elapsed() > timeout {
             return Err(Error::unavailable(format!(
-                "the daemon has not changed {} within {timeout:?}",
+                "the daemon did not update {} within {timeout:?}",
                 link.path().display()
             ))
-            .hint("its log has the reason: journalctl -u skep"));
+            .hint("check the daemon's log: journalctl -u skep"));
         }
         tokio::time::sleep(POLL).await;
     }

@@ -67,7 +67,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let error = match message {
             Ok(Some(event)) if event.missed > 0 => {
                 ui.warning(&format!(
-                    "too many changes at once: the events of {} transactions are missing",
+                    "too many changes at once: events from {} transactions were dropped",
                     event.missed
                 ));
                 continue;
@@ -81,7 +81,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 continue;
             }
             Ok(None) if past => return Ok(()),
-            Ok(None) => skep_proto::Error::unavailable("the manager ended the stream"),
+            Ok(None) => skep_proto::Error::unavailable("the manager closed the stream"),
             Err(status) => Error::from(status),
         };
         if !matches!(error.code(), Code::Unavailable | Code::Exhausted) {

@@ -51,8 +51,8 @@ struct Wrong {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let reference = match args.reference.as_deref() {
         Some("") => {
-            let error = Error::invalid("SERVICE|TASK|NODE|STACK", "is empty");
-            let hint = "leave it out to hear of all that is wrong in the swarm";
+            let error = Error::invalid("SERVICE|TASK|NODE|STACK", "must not be empty");
+            let hint = "omit it to list every problem in the swarm";
             return Err(CommandError::usage(error.hint(hint)));
         }
         reference => reference.unwrap_or_default(),
@@ -211,7 +211,7 @@ fn refusals(text: &mut String, refusals: &[Refusal]) {
         .collect();
     remedies.dedup();
     if !remedies.is_empty() {
-        text.push_str("  What would help:\n");
+        text.push_str("  Possible fixes:\n");
         for remedy in remedies {
             text.push_str(&format!("    {remedy}\n"));
         }
@@ -277,7 +277,7 @@ web.2, web.3 wait for a node: no suitable node (3 constraint; 1 memory)
   FILTER       NODES   WHY                                       NEAREST   MISSING
   constraint   3       constraint node.labels.zone==eu not met   beta      -
   resources    1       not enough memory                         alpha     128 MiB memory short
-  What would help:
+  Possible fixes:
     skep node update --label-add zone=eu NODE
 "#);
     }

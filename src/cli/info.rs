@@ -130,7 +130,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     if !info.engine_error.is_empty() {
         ui.warning(&format!(
-            "the Docker Engine cannot be used: {}",
+            "the Docker Engine is unavailable: {}",
             info.engine_error
         ));
     }

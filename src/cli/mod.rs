@@ -193,7 +193,7 @@ fn block_on(threads: &mut Builder, future: impl Future<Output = CommandResult>) 
     let runtime = threads
         .enable_all()
         .build()
-        .map_err(|e| Error::internal(format!("cannot start: {e}")))?;
+        .map_err(|e| Error::internal(format!("failed to start the async runtime: {e}")))?;
     let result = runtime.block_on(future);
     // Does not wait for background Tokio tasks, because the command has finished.
     runtime.shutdown_background();

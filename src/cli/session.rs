@@ -104,7 +104,7 @@ fn target(
         } else {
             Err(Error::invalid(
                 "--host",
-                "a manager elsewhere asks for a certificate, and no context with one is in use",
+                "a remote manager requires a client certificate, but no context with one is in use",
             )
             .hint(
                 "on a manager: skep context create NAME; skep context export NAME FILE; \

@@ -49,8 +49,8 @@ fn number(name: &str, args: &[Value], at: usize) -> Result<usize, FuncError> {
         Some(Value::Number(n)) => n
             .as_u64()
             .and_then(|n| usize::try_from(n).ok())
-            .ok_or_else(|| FuncError::Generic(format!("{name}: {n} is no count"))),
-        Some(other) => Err(FuncError::Generic(format!("{name}: {other} is no number"))),
+            .ok_or_else(|| FuncError::Generic(format!("{name}: {n} is not a valid count"))),
+        Some(other) => Err(FuncError::Generic(format!("{name}: {other} is not a number"))),
         None => Err(FuncError::ExactlyXArgs(name.to_owned(), at + 1)),
     }
 }
@@ -68,7 +68,7 @@ fn join(args: &[Value]) -> Result<Value, FuncError> {
             Ok(Value::String(items.join(&separator)))
         }
         Some(Value::Nil | Value::NoValue) => Ok(Value::String(String::new())),
-        Some(other) => Err(FuncError::Generic(format!("join: {other} is no list"))),
+        Some(other) => Err(FuncError::Generic(format!("join: {other} is not a list"))),
         None => Err(FuncError::ExactlyXArgs("join".into(), 2)),
     }
 }

@@ -55,7 +55,7 @@ impl Listing {
 
     /// Appends a row.
     pub fn push(&mut self, cells: Vec<String>) {
-        debug_assert_eq!(cells.len(), self.columns.len(), "a cell per column");
+        debug_assert_eq!(cells.len(), self.columns.len(), "expected one cell per column");
         self.rows.push(cells);
     }
 
@@ -142,7 +142,7 @@ impl<T: Serialize> Row<'_, T> {
         let value = serde_json::to_value(self);
         value
             .map(|value| value.to_string())
-            .map_err(|e| Error::internal(format!("cannot be written as JSON: {e}")))
+            .map_err(|e| Error::internal(format!("failed to encode as JSON: {e}")))
     }
 }
 

@@ -55,9 +55,9 @@ impl Template {
     /// Renders the template for `value`. An unknown field of a struct is an error.
     pub fn render<T: Serialize + ?Sized>(&self, value: &T) -> Result<String> {
         let seen = value::seen(value)
-            .map_err(|e| Error::internal(format!("templates cannot see it: {e}")))?;
+            .map_err(|e| Error::internal(format!("failed to convert the value for the template: {e}")))?;
         let wrong = |what: String| {
-            Error::invalid("--format", what).hint("--format json shows the fields that there are")
+            Error::invalid("--format", what).hint("--format json shows the available fields")
         };
         let plain = Context::from(value::plain(&seen));
         // Renders with all fields first, because only complete structs can tell an unknown field

@@ -99,7 +99,7 @@ impl Full {
     /// Draws the lines that have changed.
     pub fn draw(&mut self, ui: &mut Ui, lines: Vec<String>) -> io::Result<()> {
         if !IN_USE.load(Ordering::SeqCst) {
-            return Err(io::Error::other("given back after an internal error"));
+            return Err(io::Error::other("the terminal was restored after an internal error"));
         }
         let mut bytes = Vec::new();
         for (row, line) in lines.iter().enumerate() {
@@ -129,7 +129,7 @@ impl Full {
     /// when the shell resumes the process.
     pub fn suspend(&mut self) -> io::Result<()> {
         switch_back();
-        // Suspends the whole process group, as the terminal does, and so a script that runs this.
+        // Stop the whole process group, like Ctrl-Z, so that a calling script stops too.
         kill(Pid::from_raw(0), Signal::SIGTSTP)?;
         self.forget();
         switch_over()

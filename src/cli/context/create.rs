@@ -72,17 +72,17 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if given != Some(args.role) {
         return Err(Error::new(
             Code::Unsupported,
-            "this host's daemon is of an older version, which gives every context all rights",
+            "the local daemon is an older version that grants every context full access",
         )
         .at("role")
-        .hint("restart it with this version; the certificate is not kept")
+        .hint("restart the daemon with this version; the certificate was not saved")
         .into());
     }
     contexts.save(&bundle)?;
     ui.line(&args.name)?;
     ui.hint(&format!(
-        "skep context export {name} {name}.skep writes a file that \
-         skep context import takes in elsewhere",
+        "to use it on another host, run skep context export {name} {name}.skep, then skep context \
+         import there",
         name = args.name
     ));
     Ok(())

@@ -33,7 +33,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
             write_secret(dir, name, text.as_bytes())?;
         }
         ui.status(&format!(
-            "Written cert.pem and key.pem to \"{}\".",
+            "Wrote cert.pem and key.pem to \"{}\".",
             dir.display()
         ));
         return Ok(());
@@ -45,13 +45,13 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     if path.as_os_str() == "-" {
         if ui.is_out_terminal() {
             return Err(
-                Error::invalid("FILE", "a private key is not shown on a terminal")
-                    .hint("name a file, or redirect stdout")
+                Error::invalid("FILE", "refusing to write a private key to a terminal")
+                    .hint("specify a file, or redirect stdout")
                     .into(),
             );
         }
         ui.line(&serde_json::to_string_pretty(&bundle).map_err(|e| {
-            Error::internal(format!("the context cannot be written as JSON: {e}"))
+            Error::internal(format!("failed to encode the context as JSON: {e}"))
         })?)?;
         return Ok(());
     }

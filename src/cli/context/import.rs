@@ -58,6 +58,6 @@ fn check(cert: &str, key: &str, root: &str) -> Result<()> {
         .map(|_| ())
         .map_err(|e| {
             Error::invalid("context", e.to_string())
-                .hint("export it again where it was made: skep context export NAME")
+                .hint("export it again on the host that created it: skep context export NAME")
         })
 }

@@ -30,7 +30,8 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
             .map_err(|error| match error.code() {
                 Code::NotFound => {
                     let hint = format!(
-                        "{}; for one of another host: skep context revoke {name}",
+                        "{}; to revoke a context stored on another host: skep context revoke \
+                         {name}",
                         error.hint
                     );
                     error.hint(hint)
@@ -40,8 +41,8 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         if each.went(ui, removed).is_some() {
             ui.line(name)?;
             ui.hint(&format!(
-                "this revoked nothing, it only removed this host's copy; to end the rights of every \
-                 copy, run skep context revoke {name} on a manager"
+                "only the local copy was removed, nothing was revoked; to revoke every copy, run \
+                 skep context revoke {name} on a manager"
             ));
         }
     }

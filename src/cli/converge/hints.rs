@@ -10,10 +10,12 @@ pub(super) fn failing(name: &str) -> String {
 
 /// Returns the hint for tasks that no node can take.
 pub(super) fn not_placed(name: &str) -> String {
-    format!("skep explain {name} shows what is missing; they start as soon as a node fits")
+    format!("skep explain {name} shows what is missing; the tasks start as soon as a suitable node is \
+         available")
 }
 
 /// Returns the hint for tasks that take longer than the wait.
 pub(super) fn in_progress(name: &str) -> String {
-    format!("they go on in the background: skep service ps {name}, skep explain {name}")
+    format!("the operation continues in the background: see skep service ps {name} and skep explain \
+         {name}")
 }

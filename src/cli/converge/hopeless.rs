@@ -24,7 +24,7 @@ pub fn never_starts(current: &Task, older: &[&Task]) -> Option<String> {
     let last = errors.next().filter(|error| !error.is_empty())?;
     errors.all(|error| error == last).then(|| {
         format!(
-            "{} is not started, after {tries} tries: {last}",
+            "{} failed to start after {tries} attempts: {last}",
             current.short_name()
         )
     })
@@ -34,8 +34,11 @@ pub fn never_starts(current: &Task, older: &[&Task]) -> Option<String> {
 pub fn given_up(last: &Task) -> Option<String> {
     let has_failed = matches!(last.state(), TaskState::Failed | TaskState::Rejected);
     has_failed.then(|| {
-        let what = format!("{} is {}", last.short_name(), last.state().word());
-        format!("{what} and not started again: {}", error(last))
+        let what = match last.state() {
+            TaskState::Rejected => format!("{} was rejected", last.short_name()),
+            _ => format!("{} failed", last.short_name()),
+        };
+        format!("{what} and will not be restarted: {}", error(last))
     })
 }
 
@@ -73,7 +76,7 @@ mod tests {
         let said = never_starts(&after(3, TaskState::Pending), &older).unwrap();
         assert_eq!(
             said,
-            "web.2 is not started, after 3 tries: image x:1 cannot be pulled"
+            "web.2 failed to start after 3 attempts: image x:1 cannot be pulled"
         );
         // The task history of a slot may be shorter than its number of attempts.
         assert!(never_starts(&after(3, TaskState::Preparing), &older[..1]).is_some());

@@ -128,8 +128,8 @@ impl JobView {
         let why = self
             .rows
             .first()
-            .map_or("no node fits", |r| r.reason.as_str());
-        Error::precondition(format!("job {name} has no node for its tasks: {why}"))
+            .map_or("no suitable node", |r| r.reason.as_str());
+        Error::precondition(format!("job {name} cannot be scheduled: {why}"))
             .hint(hints::not_placed(name))
     }
 
@@ -146,12 +146,13 @@ impl JobView {
             None => String::new(),
         };
         let what = if run.failed == 0 {
-            "ended unfinished".to_owned()
+            "ended before completion".to_owned()
         } else {
-            format!("failed, {} of its tasks did", run.failed)
+            format!("failed (task failures: {})", run.failed)
         };
         Error::precondition(format!("run {} of job {name} {what}{why}", run.iteration)).hint(
-            format!("skep service ps {name}, skep service logs {name} show more; skep service run {name} tries again"),
+            format!("see skep service ps {name} and skep service logs {name} for details; to retry: \
+                 skep service run {name}"),
         )
     }
 
@@ -163,7 +164,7 @@ impl JobView {
             .map(|r| format!(": {r}"))
             .next();
         Error::precondition(format!(
-            "job {name}: {} of {} tasks completed, and nothing moved for {patience:?}{}",
+            "job {name}: {} of {} tasks completed, with no progress for {patience:?}{}",
             self.completed,
             self.total,
             why.unwrap_or_default()
@@ -285,7 +286,7 @@ mod tests {
         assert_eq!(view.outcome(), Some(false));
         assert_eq!(
             view.failed("mail", &[failed]).message,
-            "run 2 of job mail failed, 1 of its tasks did: web.1 task: non-zero exit (3)"
+            "run 2 of job mail failed (task failures: 1): web.1 task: non-zero exit (3)"
         );
     }
 }

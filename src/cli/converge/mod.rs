@@ -247,7 +247,7 @@ fn rests(service: &Service, goal: Goal) -> Option<String> {
     Some(match next {
         _ if schedule.suspended => format!("job {name} is suspended"),
         0 => format!("job {name} has no next run"),
-        at => format!("job {name} runs at {}", human::rfc3339(at)),
+        at => format!("job {name} is scheduled to run at {}", human::rfc3339(at)),
     })
 }
 
@@ -256,7 +256,7 @@ async fn look(client: &Client, id: &str) -> Result<(Service, Vec<Task>, Vec<Node
     let tasks = client.tasks(vec![term("service", id)]);
     let nodes = client.nodes(Vec::new());
     tokio::try_join!(service, tasks, nodes).map_err(|error| match error.code() {
-        Code::NotFound => error.hint("it was removed during the wait for its tasks"),
+        Code::NotFound => error.hint("it was removed while waiting for its tasks"),
         _ => error,
     })
 }

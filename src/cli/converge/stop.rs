@@ -35,8 +35,8 @@ impl Remaining {
             let (name, host) = (task.short_name(), node.hostname());
             if node.state() == NodeState::Down {
                 remaining.lost.push(format!(
-                    "{name} may still be running: its node {host} is down, and stops it when it \
-                     returns"
+                    "{name} may still be running: its node {host} is down and will stop it on \
+                     reconnecting"
                 ));
             } else {
                 let line = format!("{name} is stopping on {host}");
@@ -63,7 +63,7 @@ pub async fn wait(
             Err(CommandError::new(Exit::NotConverged, error))
         };
         if !service.is_stopped() {
-            return failed(format!("service {name} was started again during the wait"));
+            return failed(format!("service {name} was started again before it had stopped"));
         }
         let Remaining { stopping, lost } = Remaining::of(&tasks, &nodes);
         progress.rows(&stopping.clone().into_iter().take(ROWS_MAX).collect());

@@ -59,11 +59,11 @@ pub fn progress(service: &Service) -> String {
 fn paused(name: &str, what: &str, status: &UpdateStatus) -> Error {
     let error = Error::precondition(format!("service {what} paused: {}", status.message));
     error.hint(if status.by_operator {
-        format!("skep service resume {name} lets it go on")
+        format!("to continue: skep service resume {name}")
     } else {
         format!(
-            "skep service ps {name} shows the failed tasks; then update it again, \
-             skep service resume {name}, or skep service rollback {name}"
+            "skep service ps {name} shows the failed tasks; then update the service again, or run \
+             skep service resume {name} or skep service rollback {name}"
         )
     })
 }
@@ -75,16 +75,15 @@ fn rolled_back(name: &str, status: &UpdateStatus) -> Error {
         first => first,
     };
     Error::precondition(format!("service {name} was rolled back: {why}")).hint(format!(
-        "skep service ps {name} shows the tasks that failed, skep service logs {name} what they \
-         printed"
+        "skep service ps {name} shows the failed tasks, and skep service logs {name} their output"
     ))
 }
 
 /// Returns the error for an update that completed although some of its tasks failed.
 pub fn with_failures(name: &str, status: &UpdateStatus) -> Error {
     Error::precondition(format!("service {name}: {}", status.message)).hint(format!(
-        "skep service ps {name} shows why they failed; \
-         skep service rollback {name} takes the update back"
+        "skep service ps {name} shows why they failed; skep service rollback {name} reverts the \
+         update"
     ))
 }
 

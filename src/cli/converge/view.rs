@@ -168,7 +168,7 @@ impl View {
         let (running, wanted) = (self.running, self.wanted);
         Some(
             Error::precondition(format!(
-                "service {name}: {running} of {wanted} tasks run; {why}"
+                "service {name}: {running} of {wanted} tasks running; {why}"
             ))
             .hint(hints::failing(name)),
         )
@@ -179,7 +179,7 @@ impl View {
         let unplaced: Vec<&Slot> = self.slots.iter().filter(|s| s.is_unplaced()).collect();
         let why = unplaced
             .first()
-            .map_or("no node fits", |s| s.reason.as_str());
+            .map_or("no suitable node", |s| s.reason.as_str());
         let count = unplaced.len();
         let have = if count == 1 { "has" } else { "have" };
         Error::precondition(if count == 0 {
@@ -210,7 +210,7 @@ impl View {
             .map(|r| format!(": {r}"))
             .unwrap_or_default();
         Error::precondition(format!(
-            "service {name}: {} of {} tasks run, and no more did for {patience:?}{why}",
+            "service {name}: {} of {} tasks running, with no progress for {patience:?}{why}",
             self.running, self.wanted
         ))
         .hint(hints::in_progress(name))
@@ -417,7 +417,7 @@ mod tests {
         let error = view(&web, &tasks[..3]).hopeless("web").unwrap();
         assert_eq!(
             error.message,
-            "service web: 1 of 3 tasks run; web.2 is not started, after 3 tries: \
+            "service web: 1 of 3 tasks running; web.2 failed to start after 3 attempts: \
              image x:1 cannot be pulled"
         );
         assert!(view(&web, &tasks[..1]).hopeless("web").is_none());
@@ -433,7 +433,7 @@ mod tests {
         assert!(
             error
                 .message
-                .ends_with("web.2 is failed and not started again: task: non-zero exit (1)"),
+                .ends_with("web.2 failed and will not be restarted: task: non-zero exit (1)"),
             "{error}"
         );
         let fewer = service("s1", "web", 1);

@@ -49,7 +49,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut reports: Vec<Report> = Vec::new();
     for round in 1..=args.rounds {
         ui.status(&format!(
-            "round {round} of {}: load on every manager, then the leader is {}",
+            "round {round} of {}: every manager is put under load, then the leader is {}",
             args.rounds,
             options.mode.done()
         ));
@@ -81,8 +81,8 @@ pub(super) fn verdict(reports: &[Report]) -> CommandResult {
             format!("{lost} acknowledged writes were lost and {changed} tasks changed"),
         )
         .hint(
-            "tasks change when the ended daemon stays away for longer than its node's grace: a \
-             supervisor should restart it at once",
+            "tasks are replaced if the daemon stays down longer than the node's grace period; a \
+             supervisor should restart it immediately",
         ),
     ))
 }

@@ -62,15 +62,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let waiting = report.tasks.iter().filter(|t| t.running.is_none()).count();
     let why = match (waiting, report.back_after) {
         (0, Some(_)) => return Ok(()),
-        (0, None) => format!("{name} was not back in time"),
+        (0, None) => format!("{name} did not reconnect in time"),
         _ => format!(
-            "{waiting} of {} tasks did not run elsewhere in time",
+            "{waiting} of {} tasks did not start on another node in time",
             tasks.len()
         ),
     };
     let error = Error::new(Code::Timeout, why).hint(
-        "constraints, missing room or a disconnect policy can hold tasks back: see skep explain, \
-         or allow more time with --wait",
+        "constraints, insufficient capacity or a disconnect policy can delay tasks: see skep \
+         explain, or allow more time with --wait",
     );
     Err(CommandError::new(Exit::Failed, error))
 }
@@ -82,10 +82,10 @@ fn lines(name: &str, report: &HostReport) -> Vec<String> {
     };
     let mut lines = vec![after(report.down_after, "down")];
     lines.extend(report.tasks.iter().map(|task| match &task.running {
-        Some((node, time)) => format!("{} ran on {node} after {}", task.name, show(*time)),
-        None => format!("{} did not run elsewhere", task.name),
+        Some((node, time)) => format!("{} was running on {node} after {}", task.name, show(*time)),
+        None => format!("{} did not start on another node", task.name),
     }));
-    lines.push(after(report.back_after, "back from the cut"));
+    lines.push(after(report.back_after, "reconnected"));
     lines
 }
 

@@ -33,7 +33,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ..Options::default()
     };
     let managers = managers(&session.client().await?).await?;
-    ui.status("load on the majority, then the leader is cut off");
+    ui.status("the majority is put under load, then the leader is cut off");
     let (mut minority, progress) = (Minority::default(), Progress::default());
     let report = drill::run_round(&managers, &options, 1, &progress, Some(&mut minority)).await?;
     let Minority {
@@ -57,15 +57,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .iter()
             .map(|(call, r)| format!("{call} {}", r.word()))
             .collect();
-        ui.line(&format!("{name} during the cut: {}", words.join(", ")))?;
+        ui.line(&format!("{name} during the partition: {}", words.join(", ")))?;
         let has = if caught_up { "has" } else { "does not have" };
-        ui.line(&format!("{name} after the cut: {has} every write"))?;
+        ui.line(&format!("{name} after the partition: {has} every write"))?;
     }
     verdict(reports)?;
     let any = |wanted: Reaction| reactions.iter().any(|(_, reaction)| *reaction == wanted);
     let (why, hint) = if any(Reaction::Answered) {
         (
-            "answered while it was cut off",
+            "served requests while it was cut off",
             "upgrade it if it runs an older version of skep",
         )
     } else if !caught_up {
@@ -75,7 +75,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         )
     } else if any(Reaction::Silent) {
         (
-            "did not reply during the cut, so the drill is inconclusive",
+            "did not respond during the partition, so the drill is inconclusive",
             "run it again",
         )
     } else {

@@ -17,8 +17,8 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
         std::fs::File::open(path).and_then(bounded)
     };
     data.map_err(failed)?.ok_or_else(|| {
-        Error::invalid("FILE", format!("has more than {BYTES_MAX} bytes"))
-            .hint("a secret has less than 500 KiB, a config less than 1000 KiB")
+        Error::invalid("FILE", format!("exceeds {BYTES_MAX} bytes"))
+            .hint("a secret must be smaller than 500 KiB, a config smaller than 1000 KiB")
     })
 }
 

@@ -28,9 +28,9 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
         return Err(CommandError::usage(
             Error::invalid(
                 "--all",
-                format!("removes every {} that no service uses", K::WORD),
+                format!("would remove every {} that no service uses", K::WORD),
             )
-            .hint("add --force if that is meant"),
+            .hint("add --force to confirm"),
         ));
     }
     let client = session.client().await?;

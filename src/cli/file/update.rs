@@ -52,7 +52,7 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
     if args.file.is_none() && args.label_add.is_empty() && args.label_rm.is_empty() {
         return Err(CommandError::usage(Error::invalid(
             "FILE",
-            "name a file with the new content, or labels to change",
+            "specify a file with the new content, or labels to change",
         )));
     }
     let data = match &args.file {
@@ -60,15 +60,15 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
         None => Vec::new(),
     };
     if args.file.is_some() && data.is_empty() {
-        return Err(Error::invalid("FILE", "is empty").into());
+        return Err(Error::invalid("FILE", "must not be empty").into());
     }
     let client = session.client().await?;
     let object = client.get(K::KIND, &args.name).await?;
     let found = StoredFile::of(&object)
-        .ok_or_else(|| Error::internal(format!("the manager sent no {}", K::WORD)))?;
+        .ok_or_else(|| Error::internal(format!("the manager returned no {}", K::WORD)))?;
     for key in &args.label_rm {
         if !found.spec.labels.contains_key(key) {
-            ui.warning(&format!("--label-rm {key}: there was nothing to remove"));
+            ui.warning(&format!("--label-rm {key}: nothing to remove"));
         }
     }
     let spec = edited(&args, &found.spec, data);

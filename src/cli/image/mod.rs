@@ -39,8 +39,8 @@ async fn held(client: &Client, reference: &str) -> Result<Vec<NodeImages>> {
     let mut nodes = all
         .await
         .map_err(|_| {
-            Error::new(skep_proto::Code::Timeout, "not all nodes answered in time")
-                .hint("a longer --timeout waits longer")
+            Error::new(skep_proto::Code::Timeout, "some nodes did not respond in time")
+                .hint("increase --timeout to wait longer")
         })?
         .map_err(Error::from)?;
     nodes.sort_by(|a, b| natural(&a.hostname, &b.hostname));

@@ -34,7 +34,7 @@ pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> Com
         Ok(here) => here,
         // The plan can be shown without a swarm to apply it to.
         Err(error) if !how.apply => {
-            ui.warning(&format!("cannot list what this swarm has already: {error}"));
+            ui.warning(&format!("cannot list this swarm's existing objects: {error}"));
             Default::default()
         }
         Err(error) => return Err(error.into()),
@@ -43,7 +43,7 @@ pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> Com
     let remarks = std::mem::take(&mut plan.remarks);
     let mut volumes = Volumes::new(&plan, &there, &tasks, present);
     if plan.is_empty() && volumes.is_empty() {
-        ui.status("All that the Docker Swarm has is here.");
+        ui.status("Everything in the Docker Swarm has already been imported.");
     }
     let failed = match (&client, how.apply) {
         (Ok(client), true) => {
@@ -59,7 +59,7 @@ pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> Com
         }
     };
     for what in &plan.present {
-        ui.status(&format!("{what}: is here already, left alone"));
+        ui.status(&format!("{what}: already exists, skipped"));
     }
     for line in remarks.lines() {
         ui.warning(&line);
@@ -119,14 +119,14 @@ fn show(ui: &mut Ui, plan: &Plan, volumes: &Volumes) -> Result<(), CommandError>
         ui.line(&format!("node {node}: add labels {}", labels.join(", ")))?;
     }
     for secret in &plan.secrets {
-        ui.line(&format!("secret {}: to be made by you", secret.name))?;
+        ui.line(&format!("secret {}: create manually", secret.name))?;
     }
     volumes.show(ui)?;
     for service in &plan.services {
         match plan.waits_for(service).as_slice() {
             [] => ui.line(&format!("service {}: create", service.name))?,
             secrets => ui.line(&format!(
-                "service {}: create once there is {}",
+                "service {}: create later, needs {}",
                 service.name,
                 secrets.join(" and ")
             ))?,
@@ -178,7 +178,7 @@ async fn apply(
         let waits = plan.waits_for(service);
         if !waits.is_empty() {
             let text = format!(
-                "service {} is not made yet: it needs {}",
+                "service {} was not created yet: it needs {}",
                 service.name,
                 waits.join(" and ")
             );
@@ -214,15 +214,15 @@ pub(super) async fn write(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
 fn secrets(ui: &mut Ui, plan: &Plan) {
     for secret in &plan.secrets {
         let place = match secret.service.as_str() {
-            "" => "no service uses it; if you need it:".to_owned(),
-            service => format!("on a host that runs {service}:"),
+            "" => "if you need it (no service uses it), run:".to_owned(),
+            service => format!("run this on a host that runs {service}:"),
         };
         ui.status(&format!(
-            "Docker does not show what the secret {} holds. To make it, {place}\n  {}",
+            "Docker does not reveal the value of secret {}. To create it, {place}\n  {}",
             secret.name, secret.command
         ));
     }
     if !plan.secrets.is_empty() {
-        ui.hint("import again when the secrets are made: what is here is left alone");
+        ui.hint("import again after creating the secrets; existing objects are skipped");
     }
 }

@@ -51,7 +51,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             docker::run(socket, &how, ui, session).await
         }
         (None, None) => Err(CommandError::usage(
-            Error::invalid("import", "nothing to import was given")
+            Error::invalid("import", "no import source specified")
                 .hint("for example --from-docker unix:///var/run/docker.sock, or kube FILE"),
         )),
     }

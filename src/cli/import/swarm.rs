@@ -31,10 +31,10 @@ impl DockerSwarm {
             _ => {
                 return Err(Error::invalid(
                     "--from-docker",
-                    format!("{socket} is no socket of this host"),
+                    format!("{socket} is not a local socket"),
                 )
                 .hint(
-                    "of another host: ssh -L /tmp/docker.sock:/var/run/docker.sock HOST, then \
+                    "for a remote host: ssh -L /tmp/docker.sock:/var/run/docker.sock HOST, then \
                      --from-docker unix:///tmp/docker.sock",
                 ));
             }
@@ -81,7 +81,7 @@ impl DockerSwarm {
     }
 
     fn parse(&self, body: &[u8]) -> Result<Value> {
-        let invalid = |_| Error::precondition(format!("{}: the answer is not JSON", self.socket));
+        let invalid = |_| Error::precondition(format!("{}: the response is not valid JSON", self.socket));
         serde_json::from_slice(body).map_err(invalid)
     }
 
@@ -89,7 +89,7 @@ impl DockerSwarm {
         match self.get(target).await? {
             Value::Array(items) => Ok(items),
             _ => Err(Error::precondition(format!(
-                "{}: it has not answered with a list",
+                "{}: the response is not a list",
                 self.socket
             ))),
         }

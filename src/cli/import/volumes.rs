@@ -106,7 +106,7 @@ impl Volumes {
             match client.change_volume(&used.name, adopt).await {
                 Ok(response) => response.warnings.iter().for_each(|w| ui.warning(w)),
                 Err(error) => {
-                    let why = format!("its volume {} was not adopted: {error}", used.name);
+                    let why = format!("failed to adopt its volume {}: {error}", used.name);
                     let same = self.used.iter_mut().filter(|other| other.name == used.name);
                     same.for_each(|other| other.step = Step::Obstacle(why.clone()));
                 }
@@ -157,8 +157,8 @@ impl Volumes {
         let written = self.of(&service).find(|used| used.is_written);
         if let Some(used) = written.filter(|_| !spec.stopped) {
             ui.warning(&format!(
-                "service {service} stays stopped, because its task in the Docker Swarm still writes \
-                 to volume {}; stop that one, then: skep service start {service}",
+                "service {service} stays stopped because its task in the Docker Swarm is still \
+                 writing to volume {}; stop that task, then run: skep service start {service}",
                 used.name
             ));
             spec.stopped = true;

@@ -84,12 +84,13 @@ struct Other {
 }
 
 fn ipam_option(_: &str) -> std::result::Result<String, String> {
-    Err("the managers give the addresses themselves, and have no options for it".into())
+    Err("IPAM options are not supported: the managers allocate addresses themselves".into())
 }
 
 fn copied(_: &str) -> std::result::Result<String, String> {
     Err(
-        "configurations are copied for networks of one host; one of the swarm is the same on all"
+        "only single-host networks can copy a configuration; a swarm network is the same on every \
+         host"
             .into(),
     )
 }
@@ -98,16 +99,16 @@ impl Args {
     fn spec(self) -> Result<NetworkSpec> {
         let subnets = self.subnets()?;
         if self.other.ipv4 == Some(false) {
-            return Err(Error::invalid("--ipv4", "networks of a swarm carry IPv4"));
+            return Err(Error::invalid("--ipv4", "cannot be disabled on swarm networks"));
         }
         let is_ipv6 = |subnet: &Subnet| subnet.subnet.contains(':');
         if self.ipv6 == Some(false) && (self.ingress || subnets.iter().any(is_ipv6)) {
             let why = if self.ingress {
-                "published ports are reached by IPv6 as well, where hosts have it"
+                "published ports are also reachable over IPv6 on hosts that support it"
             } else {
-                "there is a --subnet of IPv6"
+                "an IPv6 --subnet was specified"
             };
-            return Err(Error::invalid("--ipv6", why).hint("leave --ipv6=false out"));
+            return Err(Error::invalid("--ipv6", why).hint("remove --ipv6=false"));
         }
         Ok(NetworkSpec {
             name: self.name,
@@ -134,7 +135,7 @@ impl Args {
             ];
             let subnets = count(&self.subnet, ipv6);
             if let Some((flag, _)) = given.iter().find(|(_, count)| *count > subnets) {
-                return Err(Error::invalid(*flag, "needs the --subnet that it is in")
+                return Err(Error::invalid(*flag, "requires a matching --subnet")
                     .hint("for example --subnet 10.20.0.0/16 --gateway 10.20.0.1"));
             }
         }
@@ -255,8 +256,8 @@ mod tests {
         assert_eq!(spec(&["--ipv4=false", "a"]).unwrap_err().field, "--ipv4");
         for (flag, words) in [
             ("--ipam-opt=a=b", "addresses themselves"),
-            ("--config-from=x", "one host"),
-            ("--config-only", "one host"),
+            ("--config-from=x", "single-host"),
+            ("--config-only", "single-host"),
         ] {
             let error = Line::try_parse_from(["x", flag, "a"]).unwrap_err();
             assert!(error.to_string().contains(words), "{flag}: {error}");

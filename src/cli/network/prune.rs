@@ -32,7 +32,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         return Err(CommandError::usage(
             Error::invalid(
                 "--force",
-                "is missing: every network that is not in use goes",
+                "is required: this removes every unused network",
             )
             .hint("skep network ls --filter dangling=true lists them"),
         ));

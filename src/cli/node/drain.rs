@@ -112,7 +112,8 @@ fn given_up(
         patience.as_secs(),
         which.join("; ")
     ))
-    .hint("it goes on in the background; skep explain SERVICE says what a task waits for");
+    .hint("the drain continues in the background; skep explain SERVICE shows what a task is waiting \
+         for");
     let exit = match stuck {
         true => Exit::NotPlaced,
         false => Exit::NotConverged,
@@ -197,25 +198,25 @@ fn why(
     let mut is_stuck = false;
     let why = match next {
         _ if node.state() == NodeState::Down => {
-            "is not known to have stopped: its node is down".to_owned()
+            "may still be running: its node is down".to_owned()
         }
         _ if !task.is_live() => format!("is stopping ({})", task.state().word()),
         Some(next) if next.state() < TaskState::Assigned => {
             is_stuck = next.verdict.is_some();
             let verdict = next.verdict.as_ref().map_or("", |v| v.summary.as_str());
             match verdict {
-                "" => "waits for its successor to be placed".to_owned(),
-                verdict => format!("waits for its successor: {verdict}"),
+                "" => "is waiting for its replacement to be scheduled".to_owned(),
+                verdict => format!("is waiting for its replacement: {verdict}"),
             }
         }
         Some(next) => format!(
-            "waits for its successor on {}, which is {}",
+            "is waiting for its replacement on {}, which is {}",
             names.node(&next.node_id),
             next.state().word()
         ),
         None => match moving {
-            Some(record) => format!("runs until its volume {} is copied", record.name),
-            None => "waits its turn: its service lets no more replicas be missing".to_owned(),
+            Some(record) => format!("keeps running until its volume {} is copied", record.name),
+            None => "is waiting its turn: its service allows no more unavailable replicas".to_owned(),
         },
     };
     RemainingTask {

@@ -29,8 +29,8 @@ pub async fn move_manager(ui: &mut Ui, client: &Client, node: &str, addr: &str) 
         }
         if Instant::now() >= deadline {
             ui.warning(&format!(
-                "{node} does not answer at {} yet: the other managers go on trying, and skep node \
-                 ls shows when they reach it",
+                "{node} is not responding at {} yet; the other managers keep trying, and skep \
+                 node ls shows when it is reachable",
                 manager.addr
             ));
             return Ok(());

@@ -96,9 +96,9 @@ fn permit(args: &Args, spec: &mut NodeSpec) -> Result<()> {
         let word = format!("{both:?}").to_lowercase();
         return Err(Error::invalid(
             "--disallow",
-            format!("{word} is allowed and disallowed at once"),
+            format!("{word} cannot be both allowed and disallowed"),
         )
-        .hint(format!("leave {word} out of one of --allow and --disallow")));
+        .hint(format!("remove {word} from either --allow or --disallow")));
     }
     let mut allow = spec.allow.unwrap_or_default();
     args.allow.iter().for_each(|p| p.set(&mut allow, true));
@@ -122,7 +122,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         && args.disallow.is_empty();
     if same_spec && args.addr.is_none() {
         return Err(CommandError::usage(
-            Error::invalid("node update", "nothing to change was given")
+            Error::invalid("node update", "no changes specified")
                 .hint("for example --availability drain, or --label-add zone=eu"),
         ));
     }
@@ -131,7 +131,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         return Err(CommandError::usage(
             Error::invalid(
                 "--dry-run",
-                "is for --availability drain, without --wait and --addr",
+                "requires --availability drain, and cannot be combined with --wait or --addr",
             )
             .hint(format!(
                 "skep node update --availability drain --dry-run {}",
@@ -141,8 +141,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     if args.wait && !drains {
         return Err(CommandError::usage(
-            Error::invalid("--wait", "is for --availability drain")
-                .hint("other changes of a node are done at once"),
+            Error::invalid("--wait", "requires --availability drain")
+                .hint("other node changes take effect immediately"),
         ));
     }
     let client = session.client().await?;
@@ -164,7 +164,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             if spec.labels.remove(key).is_none() {
                 return Err(
                     Error::invalid("--label-rm", format!("the node has no label {key}"))
-                        .hint(format!("skep node inspect {} shows them", args.node)),
+                        .hint(format!("skep node inspect {} shows its labels", args.node)),
                 );
             }
         }
@@ -181,7 +181,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let (_, drain) = request(&client, &args.node, edit).await?;
         match volumes::planned(&client, &drain).await {
             Ok(volumes) => planned = volumes,
-            Err(error) => ui.warning(&format!("cannot tell which volumes will move: {error}")),
+            Err(error) => ui.warning(&format!("cannot determine which volumes will move: {error}")),
         }
     }
     for warning in &change(&client, &args.node, edit).await? {

@@ -177,7 +177,7 @@ impl Moves {
                 (None, Some(_), Some(_)) => {
                     moves
                         .pending
-                        .insert(name.clone(), "waits for its turn".into());
+                        .insert(name.clone(), "is waiting its turn".into());
                 }
                 _ => {}
             }
@@ -199,13 +199,13 @@ fn progress(moving: &VolumeMove, names: &Names, with_bytes: bool) -> String {
             format!("is being copied to {to}: {bytes}")
         }
         Stage::Copying => format!("is being copied to {to}"),
-        Stage::Stopping if !task.is_empty() => format!("waits for {task} to stop"),
-        Stage::Starting if !task.is_empty() => format!("waits for {task} to be healthy on {to}"),
+        Stage::Stopping if !task.is_empty() => format!("is waiting for {task} to stop"),
+        Stage::Starting if !task.is_empty() => format!("is waiting for {task} to become healthy on {to}"),
         Stage::Stopping | Stage::Finishing | Stage::Starting | Stage::Done => {
-            format!("has its last changes copied to {to}")
+            format!("is syncing its final changes to {to}")
         }
-        Stage::Returning => format!("returns from {to}: {error}"),
-        Stage::Failed => format!("has failed to move: {error}"),
+        Stage::Returning => format!("is moving back from {to}: {error}"),
+        Stage::Failed => format!("failed to move: {error}"),
         Stage::Blocked | Stage::Stranded => format!("cannot move: {error}"),
     }
 }
@@ -264,7 +264,7 @@ mod tests {
     fn a_volume_is_pending_until_its_move_is_over() {
         assert_eq!(
             moves("n1", "two", None).pending["data"],
-            "waits for its turn"
+            "is waiting its turn"
         );
         let copying = moves("n1", "two", Some((Stage::Copying, true)));
         assert_eq!(copying.pending["data"], "is being copied to two: 5MiB");

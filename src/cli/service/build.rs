@@ -42,12 +42,12 @@ pub async fn build(ui: &mut Ui, client: &Client, image: &str, build: &Build) -> 
         error = forward(client, manager.id(), listener) => {
             let error = match error.code() {
                 Code::Permission => error.hint(
-                    "building on a manager needs an administrator's context; with another one, push \
-                     the image to a registry and deploy it by its name",
+                    "building on a manager requires an administrator context; otherwise, push the \
+                     image to a registry and deploy it by name",
                 ),
                 _ => error,
             };
-            let message = format!("image {image} was not built: {}", error.message);
+            let message = format!("failed to build image {image}: {}", error.message);
             Err(Error { message, ..error })
         }
     }
@@ -78,7 +78,7 @@ async fn forward(client: &Client, node_id: &str, listener: UnixListener) -> Erro
 
 async fn run_docker(engine: &str, image: &str, build: &Build) -> Result<()> {
     let failed = |why: String| {
-        Error::precondition(format!("image {image} was not built: {why}"))
+        Error::precondition(format!("failed to build image {image}: {why}"))
             .on(format!("image {image}"))
     };
     let mut command = Command::new("docker");
@@ -95,16 +95,16 @@ async fn run_docker(engine: &str, image: &str, build: &Build) -> Result<()> {
         .stdout(std::io::stderr())
         .kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| {
-        failed(format!("docker cannot be run here: {error}"))
-            .hint("install Docker's client, or build the image elsewhere and load it")
+        failed(format!("cannot run docker: {error}"))
+            .hint("install the Docker CLI, or build the image elsewhere and load it")
     })?;
     if let Some(mut stdin) = child.stdin.take() {
         let written = stdin.write_all(build.inline.as_bytes()).await;
-        written.map_err(|error| failed(format!("docker reads no Dockerfile: {error}")))?;
+        written.map_err(|error| failed(format!("cannot send the Dockerfile to docker: {error}")))?;
     }
     let status = child.wait().await.map_err(|e| failed(e.to_string()))?;
     match status.success() {
         true => Ok(()),
-        false => Err(failed(format!("docker build ended with {status}"))),
+        false => Err(failed(format!("docker build failed with {status}"))),
     }
 }

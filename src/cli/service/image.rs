@@ -111,7 +111,7 @@ impl Pinning {
             return Err(Error::new(
                 Code::NotFound,
                 format!(
-                    "the engine of {} has no image {}",
+                    "the engine on {} has no image {}",
                     found.hostname, container.image
                 ),
             )
@@ -127,8 +127,8 @@ impl Pinning {
         }
         if !found.passed_over.is_empty() {
             ui.warning(&format!(
-                "image {} is the one that the engine of {} has; its registry has another one by \
-                 that name: docker pull it there first to run that one",
+                "using image {} from the engine on {}, but the registry has a different image \
+                 with that name; to use the registry's, run docker pull on that host first",
                 container.image, found.hostname
             ));
         }

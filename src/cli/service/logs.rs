@@ -133,7 +133,7 @@ pub(in crate::cli) async fn print(
                         true => &gap.node_id,
                         false => &gap.hostname,
                     };
-                    ui.warning(&format!("lines of node {node} are missing: {}", gap.reason));
+                    ui.warning(&format!("logs from node {node} are missing: {}", gap.reason));
                 }
                 None => {}
             },

@@ -81,7 +81,7 @@ pub async fn show(ui: &mut Ui, client: &Client, how: &DryRun, verb: Verb) -> Com
     let outcome = say(ui, how, &plan)?;
     if checked && changes(&plan) && !how.is_for_machines() {
         ui.hint(&format!(
-            "to do this and nothing else, add --check-version {}",
+            "to apply exactly this plan, add --check-version {}",
             plan.service_version
         ));
     }
@@ -312,7 +312,7 @@ fn tasks(text: &mut String, plan: &PlanResponse) {
     text.push_str(&format!("\nTasks: {}\n", counts.join(", ")));
     text.push_str(&columns_with(&rows, 0, 3));
     if plan.rolling {
-        text.push_str("  the update config lets them follow one after the other\n");
+        text.push_str("  tasks are replaced gradually, according to the update config\n");
     }
 }
 
@@ -381,7 +381,7 @@ mod tests {
           ~ web.2    one          at once
           ~ web.10   one -> two   in a later step
           + web.4                 fits no node
-          the update config lets them follow one after the other
+          tasks are replaced gradually, according to the update config
 
         1 task would wait for a node: no suitable node: 2 nodes short of 1 GiB memory
         ");

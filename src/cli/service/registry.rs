@@ -17,7 +17,8 @@ pub async fn authorize(ui: &mut Ui, task: &mut TaskSpec) -> Result<()> {
             None => {
                 let registry = registry::registry(&container.image);
                 ui.warning(&format!(
-                    "{} holds no credentials for {registry}: none were sent (docker login {registry})",
+                    "{} has no credentials for {registry}, so none were sent (run docker login \
+                     {registry})",
                     path.display()
                 ));
             }

@@ -84,7 +84,7 @@ pub async fn plan(args: PlanArgs, ui: &mut Ui, session: &Session) -> CommandResu
     if update.pinning.builds() {
         return Err(CommandError::usage(Error::invalid(
             "--build",
-            "a plan builds nothing",
+            "cannot be used with a plan",
         )));
     }
     update.dry_run = DryRun::of_plan(args.format.or(update.dry_run.plan_format));
@@ -124,11 +124,11 @@ fn missed(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
         if *changed != spec {
             return;
         }
-        let mut said = format!("{text}: there was nothing to remove");
+        let mut said = format!("{text}: nothing to remove");
         let open = spec.endpoint.iter().flat_map(|e| &e.ports).cloned();
         let open: Vec<_> = open.collect();
         if text.starts_with("--publish-rm") && !open.is_empty() {
-            said.push_str(&format!("; published are {}", ports(&open)));
+            said.push_str(&format!("; published ports: {}", ports(&open)));
         }
         missed.push(said);
     };
@@ -361,12 +361,12 @@ mod tests {
             ("--affinity-rm", "no"),
             ("--anti-affinity-rm", "no"),
         ] {
-            let there_was_none = format!("{flag} {value}: there was nothing to remove");
+            let there_was_none = format!("{flag} {value}: nothing to remove");
             assert_eq!(said(&[flag, value]), [there_was_none]);
         }
         assert_eq!(
             said(&["--publish-rm", "80/udp", "--publish-rm", "80"]),
-            ["--publish-rm 80/udp: there was nothing to remove; published are 8080:80/tcp"]
+            ["--publish-rm 80/udp: nothing to remove; published ports: 8080:80/tcp"]
         );
         assert_eq!(said(&["--env-add", "A=1"]), [""; 0]);
     }

@@ -212,7 +212,7 @@ fn told(file: &FileOf, now: Option<&StoredFile>) -> Option<&'static str> {
         (Kind::Secret, _, true) | (_, true, true) => None,
         (Kind::Secret, _, false) => Some("update"),
         (_, true, false) => Some("update its labels"),
-        (_, false, _) => Some("update, services that use it follow"),
+        (_, false, _) => Some("update, along with the services that use it"),
     }
 }
 
@@ -320,7 +320,7 @@ pub async fn show(
     }
     if !hidden.is_empty() {
         ui.hint(&format!(
-            "the content of secrets cannot be read: only a deploy shows whether {} would change",
+            "secret values cannot be read back: only a deploy shows whether {} would change",
             hidden.join(", ")
         ));
     }

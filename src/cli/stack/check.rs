@@ -32,7 +32,7 @@ pub async fn check(
         ui.error(error);
     }
     ui.error(last);
-    ui.status("Nothing of the stack was made or changed.");
+    ui.status("Nothing in the stack was created or changed.");
     Err(CommandError::said(Exit::Failed))
 }
 

@@ -182,8 +182,8 @@ async fn networks(ui: &mut Ui, client: &Client, stack: &Stack, present: &Present
             let differing = apply::differing(network, now);
             if !differing.is_empty() {
                 ui.warning(&format!(
-                    "network {name} stays as it is: {} cannot be changed; a network of another \
-                     name can have it",
+                    "network {name} was left unchanged: {} cannot be changed on an existing \
+                     network; use a new network name instead",
                     differing.join(" and ")
                 ));
             }
@@ -279,7 +279,7 @@ async fn services(
                 // An update resumes a paused rollout and reruns a job, even without changes.
                 let plan = client.plan(verb.clone()).await?;
                 if plan.fields.is_empty() && !with_credentials {
-                    ui.status(&format!("Service {name} is as the file says"));
+                    ui.status(&format!("Service {name} is up to date"));
                     continue;
                 }
                 ui.line(&format!("Updating service {name} (id: {})", now.id()))?;

@@ -131,7 +131,7 @@ impl Args {
             name,
         )?;
         grant.prometheus =
-            servers.ok_or_else(|| Error::invalid("--prometheus-add", "needs a URL"))?;
+            servers.ok_or_else(|| Error::invalid("--prometheus-add", "requires a URL"))?;
         grant.priority = self.priority.unwrap_or(grant.priority);
         let given = [
             &self.replicas,

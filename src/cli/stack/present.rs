@@ -81,7 +81,7 @@ pub async fn check_external(client: &Client, stack: &Stack) -> Result<()> {
         };
         let missing = || {
             Error::not_found(word, name).hint(format!(
-                "it is external: skep {word} create {name}{content} makes it"
+                "it is declared as external; create it with skep {word} create {name}{content}"
             ))
         };
         if *kind == Kind::Network {

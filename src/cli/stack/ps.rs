@@ -38,7 +38,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 /// Returns the error for a stack without services.
 pub(super) async fn nothing(client: &Client, stack: &str) -> Error {
-    let lists = || "skep stack ls lists what there is".to_owned();
+    let lists = || "skep stack ls lists the existing stacks".to_owned();
     Error::new(
         skep_proto::Code::NotFound,
         format!("nothing found in stack: {stack}"),

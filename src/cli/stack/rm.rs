@@ -114,12 +114,12 @@ async fn until_gone(
         };
         if patience.is_some_and(|patience| started.elapsed() >= patience) {
             let message = format!(
-                "removed, but after {patience:?} {} tasks are still there, such as {}",
+                "the stack was removed, but after {patience:?} {} tasks remain, such as {}",
                 tasks.len(),
                 first.short_name(),
                 patience = patience.unwrap_or_default(),
             );
-            let hint = "their nodes may be out of reach: skep node ls";
+            let hint = "their nodes may be unreachable: check skep node ls";
             let error = Error::new(Code::Timeout, message).hint(hint);
             return Err(CommandError::new(Exit::NotConverged, error));
         }

@@ -43,11 +43,11 @@ impl Source {
             return Err(Error::invalid(
                 "--compose-file",
                 format!(
-                    "is not given, and there is none of {} here",
+                    "not specified, and none of {} exists in the current directory",
                     DEFAULTS.join(", ")
                 ),
             )
-            .hint("-c FILE names one"));
+            .hint("specify one with -c FILE"));
         }
         let options = Options {
             files,
@@ -62,11 +62,11 @@ impl Source {
     pub fn stack(&self, ui: &mut Ui, name: Option<String>) -> Result<Stack> {
         let loaded = self.load(false)?;
         let name = name.or_else(|| loaded.name()).ok_or_else(|| {
-            Error::invalid("STACK", "is missing")
-                .hint("name the stack, or give the file a name: at its top")
+            Error::invalid("STACK", "is required")
+                .hint("specify a stack name, or add a top-level name: to the file")
         })?;
         if name.trim().is_empty() {
-            return Err(Error::invalid("STACK", "is blank"));
+            return Err(Error::invalid("STACK", "must not be blank"));
         }
         let stack = stack::convert(&name, &loaded, &Disk)?;
         for warning in &stack.warnings {

@@ -84,13 +84,13 @@ fn read(flag: &str, file: Option<&Path>) -> Result<Vec<u8>> {
     };
     let failed = |e: std::io::Error| {
         Error::invalid(flag, format!("{}: {e}", file.display()))
-            .hint("give a file in PEM that can be read")
+            .hint("specify a readable PEM file")
     };
     let data = data::bounded(std::fs::File::open(file).map_err(failed)?).map_err(failed)?;
     match data {
         Some(data) if !data.is_empty() => Ok(data),
-        Some(_) => Err(failed(std::io::Error::other("is empty"))),
-        None => Err(failed(std::io::Error::other("is far too long for that"))),
+        Some(_) => Err(failed(std::io::Error::other("the file is empty"))),
+        None => Err(failed(std::io::Error::other("the file is too large"))),
     }
 }
 
@@ -116,7 +116,7 @@ fn root(cluster: &Cluster) -> Result<&[u8]> {
         .as_ref()
         .map(|root| root.cert_pem.as_slice())
         .filter(|pem| !pem.is_empty())
-        .ok_or_else(|| Error::internal("the manager sent no root certificate"))
+        .ok_or_else(|| Error::internal("the manager returned no root certificate"))
 }
 
 /// Waits until no node needs the old root certificate.
@@ -171,11 +171,12 @@ fn still_waiting(nodes: &[&Node]) -> Error {
     let down = nodes.iter().any(|n| n.state() != NodeState::Ready);
     Error::new(
         Code::Timeout,
-        format!("not yet exchanged on {}", names.join(", ")),
+        format!("certificates have not been rotated yet on {}", names.join(", ")),
     )
     .hint(if down {
-        "a node that is down renews when it is back; one that is gone is removed by skep node rm"
+        "a node that is down renews its certificate when it reconnects; if it is gone for good, \
+         remove it with skep node rm"
     } else {
-        "it goes on in the background: skep swarm inspect shows RootRotationInProgress"
+        "the rotation continues in the background: skep swarm inspect shows RootRotationInProgress"
     })
 }

@@ -63,8 +63,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .to_owned(),
         (None, None) => {
             return Err(CommandError::usage(
-                Error::invalid("--token", "a token is needed to join")
-                    .hint("skep swarm join-token worker, on a manager, shows it"),
+                Error::invalid("--token", "a join token is required")
+                    .hint("to get one, run skep swarm join-token worker on a manager"),
             ));
         }
     };

@@ -58,7 +58,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         None => {}
     }
     let role = args.role.ok_or_else(|| {
-        CommandError::usage(Error::invalid("ROLE", "is missing: worker or manager"))
+        CommandError::usage(Error::invalid("ROLE", "is required: worker or manager"))
     })?;
     let client = session.client().await?;
     let labels: BTreeMap<String, String> = args.label.into_iter().collect();
@@ -140,7 +140,7 @@ async fn labelled(
 }
 
 fn hidden() -> Error {
-    Error::permission("the manager shows no join tokens to you")
+    Error::permission("you are not permitted to view join tokens")
 }
 
 /// Returns the leader's address, else that of a manager, preferably a reachable one.

@@ -63,12 +63,12 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         "current-context": args.name,
     });
     let text = serde_saphyr::to_string(&config)
-        .map_err(|e| Error::internal(format!("the configuration cannot be written: {e}")))?;
+        .map_err(|e| Error::internal(format!("failed to encode the kubeconfig: {e}")))?;
     if args.file.as_os_str() == "-" {
         if ui.is_out_terminal() {
             return Err(
-                Error::invalid("FILE", "a private key is not shown on a terminal")
-                    .hint("name a file, or redirect stdout")
+                Error::invalid("FILE", "refusing to write a private key to a terminal")
+                    .hint("specify a file, or redirect stdout")
                     .into(),
             );
         }
@@ -77,7 +77,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     }
     write(&args.file, &text)?;
     let file = args.file.display();
-    ui.status(&format!("Written file \"{file}\"."));
+    ui.status(&format!("Wrote file \"{file}\"."));
     ui.hint(&format!("kubectl --kubeconfig {file} get nodes"));
     Ok(())
 }
@@ -86,8 +86,8 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
 fn server(given: Option<&str>, docker_host: &str) -> Result<String> {
     let addr = given.or(docker_host.strip_prefix("tcp://"));
     let addr = addr.filter(|addr| !addr.is_empty()).ok_or_else(|| {
-        Error::invalid("--server", "no manager was given")
-            .hint("--server HOST, where skep daemon runs with --docker-tcp")
+        Error::invalid("--server", "no manager specified")
+            .hint("use --server HOST, where HOST runs skep daemon with --docker-tcp")
     })?;
     let addr = addr.trim_start_matches("https://").trim_end_matches('/');
     let has_port = match addr.rsplit_once(':') {
@@ -106,12 +106,13 @@ fn server(given: Option<&str>, docker_host: &str) -> Result<String> {
 fn pem(path: &Path) -> Result<String> {
     let wrong = |why: &dyn std::fmt::Display| {
         Error::invalid("--certs", format!("{}: {why}", path.display())).hint(
-            "the folder has ca.pem, cert.pem and key.pem, as Docker's clients use them over TCP",
+            "the directory must contain ca.pem, cert.pem and key.pem, as used by Docker clients \
+             over TCP",
         )
     };
     let text = std::fs::read(path).map_err(|e| wrong(&e))?;
     if !text.starts_with(b"-----BEGIN ") {
-        return Err(wrong(&"is no file in PEM"));
+        return Err(wrong(&"not a PEM file"));
     }
     Ok(BASE64_STANDARD.encode(text))
 }
@@ -123,7 +124,8 @@ fn write(path: &Path, text: &str) -> Result<()> {
     let written = made.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|e| {
         Error::invalid("FILE", format!("{}: {e}", path.display()))
-            .hint("an existing file is kept: name a new one, and set KUBECONFIG to both")
+            .hint("existing files are never overwritten: specify a new file, and list both in \
+                 KUBECONFIG")
     })
 }
 
@@ -154,6 +156,6 @@ mod tests {
         let path = folder.path().join("ca.pem");
         assert!(pem(&path).unwrap_err().message.contains("ca.pem"));
         std::fs::write(&path, "hello").unwrap();
-        assert!(pem(&path).unwrap_err().message.contains("no file in PEM"));
+        assert!(pem(&path).unwrap_err().message.contains("not a PEM file"));
     }
 }

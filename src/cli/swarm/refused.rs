@@ -25,14 +25,14 @@ pub struct Root {
 
 fn external_ca(_: &str) -> Result<String, String> {
     Err(
-        "the swarm is its own certificate authority; swarm ca --rotate makes a new root, and \
-         --ca-cert with --ca-key brings one along"
+        "external CAs are not supported: the swarm is its own certificate authority; swarm ca \
+         --rotate generates a new root, or uses yours with --ca-cert and --ca-key"
             .into(),
     )
 }
 
 fn snapshots(_: &str) -> Result<String, String> {
-    Err("snapshots of the Raft log cannot be configured: leave it out".into())
+    Err("Raft snapshots are not configurable; remove this flag".into())
 }
 
 #[cfg(test)]
@@ -65,8 +65,8 @@ mod tests {
                 "--external-ca=protocol=cfssl",
                 "its own certificate authority",
             ),
-            ("--snapshot-interval=10", "leave it out"),
-            ("--max-snapshots=1", "leave it out"),
+            ("--snapshot-interval=10", "not configurable"),
+            ("--max-snapshots=1", "not configurable"),
         ] {
             let error = Line::try_parse_from(["x", flag]).unwrap_err().to_string();
             assert!(error.contains(words), "{flag}: {error}");

@@ -25,6 +25,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     // The call has no deadline, because the daemon has a timeout for each step.
     client.to_the_end(local.rejoin(request)).await?;
-    ui.line("This node found its swarm again.")?;
+    ui.line("This node rejoined its swarm.")?;
     Ok(())
 }

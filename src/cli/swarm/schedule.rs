@@ -57,7 +57,7 @@ impl Backups {
             Ok(explanation) => explanation.problems,
             Err(error) => {
                 return ui.warning(&format!(
-                    "the destination of backups was not tried: {error}"
+                    "could not test the backup destination: {error}"
                 ));
             }
         };

@@ -23,8 +23,8 @@ pub async fn run(_: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     refuse_unlocked(client.info().await?.state())?;
     let line = tokio::task::spawn_blocking(|| secret::read("Enter unlock key: ", LINE_BYTES_MAX))
         .await
-        .map_err(|e| Error::internal(format!("the key was not read: {e}")))?
-        .map_err(|e| Error::internal(format!("the key cannot be read: {e}")))?;
+        .map_err(|e| Error::internal(format!("failed to read the key: {e}")))?
+        .map_err(|e| Error::internal(format!("failed to read the key: {e}")))?;
     let key = UnlockKey::parse(&line)?;
     client
         .bounded(local.unlock(UnlockRequest {

@@ -50,10 +50,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 /// Prints the unlock key and how to use it.
 pub fn explain(ui: &mut Ui, key: &str) -> CommandResult {
     ui.data(&format!(
-        "To unlock a swarm manager after it restarts, run the `skep swarm unlock`\n\
-         command and provide the following key:\n\n    {key}\n\n\
-         Keep it in a password manager: without it no manager can be started again.\n\
-         A manager that is away while the key is rotated needs the one before.\n"
+        "To unlock a swarm manager after it restarts, run the `skep swarm unlock`\ncommand and \
+         provide the following key:\n\n    {key}\n\nKeep it in a password manager: without it no \
+         manager can be restarted.\nA manager that is offline during a key rotation needs the \
+         previous key.\n"
     ))?;
     Ok(())
 }

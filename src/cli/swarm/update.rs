@@ -123,7 +123,7 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.settings.is_empty() {
         return Err(CommandError::usage(
-            Error::invalid("swarm update", "nothing to change was given")
+            Error::invalid("swarm update", "no changes specified")
                 .hint("for example skep swarm update --task-history-limit 2"),
         ));
     }

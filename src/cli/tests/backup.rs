@@ -115,7 +115,7 @@ async fn objects_of_another_swarm_are_copied_only_on_purpose() {
     for flags in ["", " --apply"] {
         let said = host.skep(&format!("{line}{flags}")).await;
         assert_eq!(said.exit, Exit::Failed, "{said:?}");
-        let told = "a.backup is a backup of another swarm: it is of c1 from 2026-01-02T03:04:05Z";
+        let told = "a.backup is a backup of another swarm (c1, taken 2026-01-02T03:04:05Z";
         assert!(said.err.contains(told), "{said:?}");
         assert!(said.err.contains("--from-other-swarm"), "{said:?}");
         assert_eq!((said.out.as_str(), files()), ("", 0));

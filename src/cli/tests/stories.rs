@@ -216,6 +216,6 @@ async fn missing_lines_are_told_per_node() {
     assert_eq!(said.out, "web.1.s1t1@alpha    | hello\n");
     assert_eq!(
         said.err,
-        "Warning: lines of node beta are missing: it is down\n"
+        "Warning: logs from node beta are missing: it is down\n"
     );
 }

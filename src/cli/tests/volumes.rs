@@ -172,7 +172,7 @@ async fn prune_keeps_recorded_copies_and_says_whose_they_are() {
     );
     for words in [
         "Keeping alpha/shop_data, an outdated copy",
-        "of the stopped service shop_db; to remove it: skep volume rm beta/shop_data",
+        "belongs to the stopped service shop_db; to remove it: skep volume rm beta/shop_data",
     ] {
         assert!(said.err.contains(words), "{}", said.err);
     }

@@ -28,7 +28,7 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let (node, name) = split_volume(&args.volume);
     if node.is_some() {
-        let error = Error::invalid("VOLUME", "a volume is abandoned as a whole, not on a node");
+        let error = Error::invalid("VOLUME", "a volume can only be abandoned as a whole, not on a single node");
         let hint = format!(
             "skep volume abandon {name}, or skep volume rm {}",
             args.volume
@@ -37,7 +37,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let client = session.client().await?;
     let record = client.volume_record(name).await?.ok_or_else(|| {
-        Error::new(Code::NotFound, format!("no service has a volume {name}"))
+        Error::new(Code::NotFound, format!("no service has a volume named {name}"))
             .hint("skep volume ls lists the volumes and their owners")
     })?;
     // Without a current copy nothing is given up, and the managers say why.
@@ -69,11 +69,12 @@ fn at_stake(record: &SwarmVolume, current: &VolumeCopy, now_ns: i64) -> Vec<Stri
         owner => owner,
     };
     let mut lines = vec![format!(
-        "This gives up the data of volume {name} on {node}: {owner} starts with an empty volume."
+        "This abandons the data in volume {name} on {node}: {owner} will start with an empty \
+         volume."
     )];
     lines.extend(record.backup.as_ref().map(|backup| {
         let age = human::ago(now_ns, backup.at_ns);
-        format!("A backup was made {age}; to restore it instead: skep volume recover {name}")
+        format!("A backup was created {age}; to restore it instead: skep volume recover {name}")
     }));
     lines
 }

@@ -57,7 +57,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.scheduled.now {
         if node.is_some() || name.is_empty() {
             let error =
-                Error::invalid("VOLUME", "--now needs the name of a volume, without a node");
+                Error::invalid("VOLUME", "--now requires a volume name without a node");
             return Err(error.hint("skep volume ls lists the volumes").into());
         }
         let client = session.client().await?;
@@ -66,8 +66,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let is_stdout = args.file == Path::new("-");
     if is_stdout && ui.is_out_terminal() {
         return Err(
-            Error::invalid("FILE", "a backup is not shown on a terminal")
-                .hint("name a file, or redirect stdout")
+            Error::invalid("FILE", "refusing to write a backup to a terminal")
+                .hint("specify a file, or redirect stdout")
                 .into(),
         );
     }
@@ -77,7 +77,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         Ok(()) => {}
         Err(error) if node.is_some() => ui.warning(&error.message),
         Err(error) => {
-            let hint = format!("to back it up anyway, name it: {}/{name}", held.node);
+            let hint = format!("to back it up anyway, specify the node: {}/{name}", held.node);
             return Err(error.hint(hint).into());
         }
     }
@@ -208,7 +208,7 @@ async fn write(
     copied?;
     if !notes.is_empty() {
         ui.warning(&format!(
-            "{}; for a copy at one moment, use --stop, or the database's own dump with --before",
+            "{}; for a consistent copy, use --stop, or run the database's own dump with --before",
             String::from_utf8_lossy(&notes)
         ));
     }

@@ -104,8 +104,8 @@ fn warn_of_unmeasured(ui: &mut Ui, volumes: &Volumes) {
         let volume = &held.volume;
         if volume.size_bytes.is_none() && volume.uses.iter().any(|used| used.running) {
             ui.warning(&format!(
-                "the size of {} on {} is not known: its disk or file server does not answer, or its \
-                 driver keeps it out of the host's files",
+                "the size of {} on {} is unknown: its disk or file server is not responding, or \
+                 its driver stores it outside the host's filesystem",
                 volume.name, held.node
             ));
         }

@@ -48,6 +48,6 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
 /// Names the nodes whose volumes are missing.
 fn warn_of_silent(ui: &mut Ui, volumes: &Volumes) {
     for (node, error) in &volumes.silent {
-        ui.warning(&format!("the volumes of {node} are not known: {error}"));
+        ui.warning(&format!("cannot list the volumes on {node}: {error}"));
     }
 }

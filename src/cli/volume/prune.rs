@@ -88,7 +88,7 @@ fn kept(held: &HeldVolume) -> Option<String> {
         (Some(State::Discarded), _) | (_, VolumeOwner::Active) => return None,
         (_, VolumeOwner::None) => "which no service has mounted yet".to_owned(),
         (_, state) => format!(
-            "of the {} service {}",
+            "which belongs to the {} service {}",
             owner_word(state),
             owner_name(record)
         ),
@@ -112,7 +112,7 @@ async fn confirmed(ui: &mut Ui, volumes: &Volumes) -> Result<bool> {
         ui.status(&format!("  {name} on {}, {size}", held.node));
     }
     ui.status(&format!(
-        "{} in all. Are you sure you want to continue? [y/N]",
+        "{} in total. Are you sure you want to continue? [y/N]",
         human::bytes(total)
     ));
     answers_yes().await
@@ -128,7 +128,7 @@ pub(in crate::cli) async fn answers_yes() -> Result<bool> {
     });
     let answer = answer
         .await
-        .map_err(|e| Error::internal(format!("the answer was not read: {e}")))?
-        .map_err(|e| Error::internal(format!("the answer cannot be read: {e}")))?;
+        .map_err(|e| Error::internal(format!("failed to read the confirmation: {e}")))?
+        .map_err(|e| Error::internal(format!("failed to read the confirmation: {e}")))?;
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }

@@ -79,7 +79,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let name = &args.volume;
     let record = client.volume_record(name).await?.ok_or_else(|| {
-        Error::new(Code::NotFound, format!("the swarm has no record of a volume {name}")).hint(
+        Error::new(Code::NotFound, format!("the swarm has no record of volume {name}")).hint(
             "skep volume ls lists the volumes; skep volume restore NODE/NAME FILE creates one from a \
              backup",
         )
@@ -108,7 +108,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if lost.is_empty() && !args.detach {
         let text = match until_running(&client, &record, &tasks).await? {
             Some(task) => format!("{task} runs on {host}."),
-            None => "No task mounts it at present.".to_owned(),
+            None => "No task currently mounts it.".to_owned(),
         };
         args.status(ui, &text);
     }
@@ -126,7 +126,7 @@ async fn holder(client: &Client, record: &SwarmVolume, reference: &str) -> Resul
             "the copy of volume {name} on {} is incomplete",
             node.hostname()
         );
-        let hint = format!("wait for its move, or repeat its recovery: skep volume recover {name}");
+        let hint = format!("wait for the move to finish, or retry the recovery: skep volume recover {name}");
         return Err(Error::precondition(text).hint(hint));
     }
     Ok(node.id().to_owned())
@@ -148,7 +148,7 @@ async fn restore(
         ui.warning(warning);
     }
     let node_id = begun.related.into_iter().next();
-    let node_id = node_id.ok_or_else(|| Error::internal("the managers have chosen no node"))?;
+    let node_id = node_id.ok_or_else(|| Error::internal("the managers did not select a node"))?;
     let target = Target {
         node: client.node(&node_id).await?.hostname().to_owned(),
         node_id,
@@ -163,7 +163,7 @@ async fn restore(
     };
     written.map_err(|error| match error.hint.is_empty() {
         true => error.hint(format!(
-            "volume {name} is not recovered; the command can be repeated"
+            "volume {name} was not recovered; you can run the command again"
         )),
         false => error,
     })?;
@@ -180,9 +180,10 @@ async fn open(args: &Args, ui: &mut Ui, client: &Client, record: &SwarmVolume) -
             Some(file.at_ns),
         ),
         (None, None) => {
-            let error = Error::precondition(format!("the swarm knows no backup of volume {name}"));
+            let error = Error::precondition(format!("the swarm has no record of a backup of volume {name}"));
             return Err(error.hint(format!(
-                "name one: skep volume recover {name} FILE; skep volume abandon {name} starts empty"
+                "specify one: skep volume recover {name} FILE; or start empty: skep volume \
+                 abandon {name}"
             )));
         }
     };
@@ -199,12 +200,12 @@ async fn open(args: &Args, ui: &mut Ui, client: &Client, record: &SwarmVolume) -
             "{file} is a backup of volume {}, not of {name}",
             origin.name
         );
-        return Err(Error::precondition(text).hint("nothing was changed; --force uses it anyway"));
+        return Err(Error::precondition(text).hint("nothing was changed; add --force to use it anyway"));
     }
     let created = (origin.created > 0).then(|| origin.created.saturating_mul(1_000_000_000));
     let age = created.or(recorded_at).map_or_else(
         || "of unknown age".to_owned(),
-        |at_ns| format!("made {}", human::ago(ui.now_ns(), at_ns).to_lowercase()),
+        |at_ns| format!("created {}", human::ago(ui.now_ns(), at_ns).to_lowercase()),
     );
     args.status(ui, &format!("Using {file}, {age}."));
     Ok(content)
@@ -221,7 +222,7 @@ async fn newest(
     let reason = if !path.starts_with('/') {
         "it was passed to the backup command".to_owned()
     } else if file.node_id.is_empty() {
-        "this machine has no such file".to_owned()
+        "no such file on this machine".to_owned()
     } else {
         let asked = What::ReadBackup(ReadBackup {
             volume: name.to_owned(),
@@ -246,11 +247,11 @@ async fn newest(
     }
     let age = human::ago(now_ns, file.at_ns).to_lowercase();
     Err(Error::precondition(format!(
-        "the newest backup of volume {name} is {path}, written on {host} {age}, and cannot be \
-         fetched: {reason}"
+        "cannot fetch the latest backup of volume {name} ({path}, written on {host} {age}): \
+         {reason}"
     ))
     .hint(format!(
-        "get that file or an older one, and name it: skep volume recover {name} FILE"
+        "obtain that file or an older backup, then run: skep volume recover {name} FILE"
     )))
 }
 
@@ -258,7 +259,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Error::internal(format!("the backup was not read: {error}")))?
+    done.map_err(|error| Error::internal(format!("failed to read the backup: {error}")))?
 }
 
 /// File that a manager sends, for a thread that may wait.
@@ -274,7 +275,7 @@ impl Read for Remote {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() && !self.has_ended {
             let next = async { tokio::time::timeout(SILENCE_MAX, self.line.from.next()).await };
-            let silent = |_| io::Error::other("the manager sends nothing any more");
+            let silent = |_| io::Error::other("the manager stopped sending data");
             match self.runtime.block_on(next).map_err(silent)? {
                 Ok(ContainerMessage::Data(data)) => self.piece = data.data,
                 Ok(ContainerMessage::End(_)) => self.has_ended = true,
@@ -335,8 +336,8 @@ async fn until_running(
     let ended = before.iter().filter(|task| task.is_terminal());
     let ended: BTreeSet<&str> = ended.map(Identified::id).collect();
     let gave_up = |why: String| {
-        Error::precondition(format!("volume {} is recovered, but {why}", record.name))
-            .hint(format!("skep explain {} says why", record.service_name))
+        Error::precondition(format!("volume {} was recovered, but {why}", record.name))
+            .hint(format!("skep explain {} shows why", record.service_name))
     };
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
@@ -353,7 +354,7 @@ async fn until_running(
             }
             tasks.retain(|task| matches!(task.state(), TaskState::Failed | TaskState::Rejected));
             if tasks.len() >= FAILURES_MAX || (!is_wanted && !tasks.is_empty()) {
-                return Err(gave_up("its task fails".to_owned()));
+                return Err(gave_up("its task is failing".to_owned()));
             }
             if !is_wanted {
                 return Ok(None);
@@ -363,6 +364,6 @@ async fn until_running(
     }
     let minutes = START_TIMEOUT.as_secs() / 60;
     Err(gave_up(format!(
-        "its task does not run after {minutes} minutes"
+        "its task is still not running after {minutes} minutes"
     )))
 }

@@ -76,7 +76,7 @@ fn told(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
         task => {
             let ms = moved.stopped_ns / 1_000_000;
             format!(
-                "{text}; {task} was away for {}.",
+                "{text}; {task} was down for {}.",
                 human::exact(ms * 1_000_000)
             )
         }
@@ -124,9 +124,9 @@ async fn follow(
             Stage::Copying if progress.is_live() => format!("copying: {bytes}"),
             Stage::Copying => "copying".to_owned(),
             Stage::Stopping | Stage::Starting if task.is_empty() => continue,
-            Stage::Stopping => format!("{task} stops"),
-            Stage::Finishing => "copying what has changed".to_owned(),
-            Stage::Starting => format!("{task} starts on its new node"),
+            Stage::Stopping => format!("stopping {task}"),
+            Stage::Finishing => "copying final changes".to_owned(),
+            Stage::Starting => format!("starting {task} on its new node"),
             Stage::Done => continue,
         };
         let name = request.name.clone();
@@ -134,6 +134,6 @@ async fn follow(
     }
     Err(Error::new(
         Code::Unavailable,
-        "the manager ended during the move",
+        "the manager closed the stream during the move",
     ))
 }

@@ -62,10 +62,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut care = Care::new(&client, args.care.into(), target.held.clone());
     if let Some(container) = care.leaves_running() {
         return Err(Error::precondition(format!(
-            "volume {} is in use: {container} runs",
+            "volume {} is in use: {container} is running",
             target.name
         ))
-        .hint("--stop stops its tasks meanwhile, and starts them again with the restored data")
+        .hint("use --stop to stop its tasks during the restore and restart them with the restored \
+             data")
         .into());
     }
     let written = tokio::select! {
@@ -78,7 +79,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let ended = care.end(to_stderr(ui)).await;
     let bytes = written.map_err(|error| match error.hint.is_empty() {
-        true => error.hint(format!("volume {} is as it was", target.name)),
+        true => error.hint(format!("volume {} is unchanged", target.name)),
         false => error,
     })?;
     ended?;
@@ -132,10 +133,10 @@ async fn adopt(ui: &mut Ui, client: &Client, target: &Target) {
     let reason = match (record.current(), adopted) {
         (Some(copy), _) if copy.node_id == target.node_id && !copy.missing => return,
         (Some(copy), _) if copy.node_id != target.node_id => {
-            format!("the current one is on {}", copy.hostname)
+            format!("the current copy is on {}", copy.hostname)
         }
         (_, Err(error)) => error.message,
-        (_, Ok(_)) => "it is not the current one".to_owned(),
+        (_, Ok(_)) => "it is not the current copy".to_owned(),
     };
     ui.warning(&format!(
         "tasks will not use the copy of {name} on {node}: {reason}"
@@ -173,7 +174,7 @@ async fn target(client: &Client, reference: &str) -> Result<Target> {
             held: None,
         }),
         _ => Err(missing.hint(format!(
-            "to create it, say on which node: skep volume restore NODE/{name}"
+            "to create it, specify a node: skep volume restore NODE/{name}"
         ))),
     }
 }
@@ -210,7 +211,7 @@ pub(super) async fn write(
             shown.bytes(bytes);
         }
         read.await
-            .map_err(|e| Error::internal(format!("the backup was not read: {e}")))??;
+            .map_err(|e| Error::internal(format!("failed to read the backup: {e}")))??;
         // Without this, the node takes the backup for incomplete.
         let _ = to.end().await;
         std::future::pending::<Result<()>>().await

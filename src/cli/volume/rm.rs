@@ -87,11 +87,11 @@ async fn discard(ui: &mut Ui, client: &Client, name: &str, node_id: &str) -> Res
     let node = &copy.hostname;
     ui.status(&match client.node(node_id).await {
         Err(error) if error.code() == Code::NotFound => format!(
-            "{node} is no longer in the swarm: its copy of {name} is forgotten, and the files stay \
-             on that host until you run docker volume rm {name} there."
+            "{node} is no longer in the swarm: the record of its copy of {name} was removed, but \
+             the files stay on that host until you run docker volume rm {name} there."
         ),
         _ => {
-            format!("The copy of {name} on {node} is deleted as soon as that node can be reached.")
+            format!("The copy of {name} on {node} will be deleted as soon as that node is reachable.")
         }
     });
     Ok(())

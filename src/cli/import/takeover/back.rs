@@ -22,7 +22,7 @@ use crate::import::takeover::setup::{convert, kept_subnets};
 use crate::import::takeover::{LABEL, NewSwarm, is_pending};
 use crate::ui::Ui;
 
-const UNFINISHED: &str = "going back is unfinished: run the command again with --back";
+const UNFINISHED: &str = "the switch back is incomplete: run the command again with --back";
 
 impl Takeover<'_> {
     /// Returns these services to the Docker Swarm. `has_started`: a task of this swarm may have run.
@@ -46,7 +46,7 @@ impl Takeover<'_> {
         let is_paused = |service: &OldService| service.activity == Activity::Paused;
         let any_paused = current.iter().any(is_paused);
         if any_paused {
-            ui.status("Going back to the Docker Swarm");
+            ui.status("Switching back to the Docker Swarm");
         }
         match self.withdraw(ui, &old, &mut current, has_started).await {
             Ok(()) => {}
@@ -56,11 +56,11 @@ impl Takeover<'_> {
                 return Err(CommandError::said(Exit::Failed));
             }
             Err(error) => ui.warning(&format!(
-                "the services of this swarm stay on standby: {error}"
+                "the services in this swarm remain on standby: {error}"
             )),
         }
         if !any_paused {
-            ui.status("The services of the Docker Swarm are unchanged.");
+            ui.status("The Docker Swarm's services are unchanged.");
             return Ok(());
         }
         current.retain(is_paused);
@@ -85,7 +85,7 @@ impl Takeover<'_> {
         if !errors.is_empty() {
             return Err(CommandError::said(Exit::Failed));
         }
-        ui.status("The Docker Swarm runs the services again.");
+        ui.status("The services are running in the Docker Swarm again.");
         Ok(())
     }
 
@@ -109,7 +109,7 @@ impl Takeover<'_> {
                 self.follow_volumes(old, &new, found, service).await?;
             } else if !is_pending(found) && !is_idle {
                 ui.warning(&format!(
-                    "service {} stays in this swarm, because no takeover has paused it",
+                    "service {} stays in this swarm because it was not paused by a takeover",
                     service.name
                 ));
                 continue;
@@ -169,7 +169,7 @@ impl Takeover<'_> {
             let name = &volume.name;
             if volume.active_move().is_some() {
                 return Err(Error::precondition(format!("volume {name} is being moved"))
-                    .hint("wait until the move has ended"));
+                    .hint("wait for the move to finish"));
             }
             let is_holder = |node: &&Value| {
                 old.is_up(text(node, "/ID"))
@@ -181,7 +181,7 @@ impl Takeover<'_> {
                     copy.hostname
                 );
                 return Err(Error::precondition(message)
-                    .hint(format!("skep volume move {name} NODE takes it to one")));
+                    .hint(format!("move it to one: skep volume move {name} NODE")));
             };
             let is_alone = service.record.tasks.len() == 1;
             for task in &mut service.record.tasks {
@@ -239,7 +239,8 @@ impl Takeover<'_> {
                     task.short_name()
                 );
                 let hint = format!(
-                    "skep service ps {} shows its node; if that is off for good, remove it: skep node rm --force",
+                    "skep service ps {} shows its node; if that node is permanently down, remove \
+                     it: skep node rm --force",
                     task.service_name
                 );
                 return Err(Error::new(Code::Timeout, message).hint(hint));
@@ -296,19 +297,19 @@ impl Takeover<'_> {
                 .await
                 .map_err(|e| e.hint(UNFINISHED))?;
             let is_placed = |t: &&Value| is_wanted(t) && !text(t, "/NodeID").is_empty();
-            until("has no node", &|tasks| {
+            until("has not been scheduled", &|tasks| {
                 Some(tasks.iter().filter(is_placed).count() as u64) >= replicas(step)
             })
             .await?;
         }
         if !steps.is_empty() {
-            until("does not run", &are_running).await?;
+            until("is not running", &are_running).await?;
         }
         self.docker
             .update(id, |spec| record.original(spec))
             .await
             .map_err(|e| e.hint(UNFINISHED))?;
-        let tasks = until("does not run", &are_running).await?;
+        let tasks = until("is not running", &are_running).await?;
         let has_slot_volumes = service
             .claims
             .iter()

@@ -46,7 +46,7 @@ impl Takeover<'_> {
         }
         self.check_unchanged(setup).await?;
         signals.or(async {}).await?;
-        ui.status("Stopping the tasks of the Docker Swarm");
+        ui.status("Stopping tasks in the Docker Swarm");
         let paused_at = Instant::now();
         let active = setup
             .members
@@ -128,7 +128,7 @@ impl Takeover<'_> {
                 && let Some(claim) = member.old.host_claim()
             {
                 return Err(Error::precondition(format!(
-                    "service {} uses {claim} on {}, but gets no task there in this swarm",
+                    "service {} uses {claim} on {}, but this swarm scheduled no task for it there",
                     service.name(),
                     node.hostname()
                 ))
@@ -185,7 +185,7 @@ impl Takeover<'_> {
             };
             let fault = hosts.iter().filter(is_used).find_map(|host| {
                 Some(format!(
-                    "the networks of {} do not work: {}",
+                    "networks on {} are not working: {}",
                     host.hostname,
                     host.report.as_ref()?.faults.first()?
                 ))
@@ -217,7 +217,7 @@ impl Takeover<'_> {
             };
             if !now.services.iter().any(is_same) {
                 let message = format!(
-                    "service {} has changed in the Docker Swarm meanwhile",
+                    "service {} was modified in the Docker Swarm during the takeover",
                     before.name
                 );
                 return Err(Error::precondition(message).hint("run the command again"));
@@ -322,7 +322,7 @@ impl Takeover<'_> {
             } else if let Some((since, failures)) = stable {
                 if failures != switch.watch.failures() {
                     stable = None;
-                    self.check_time(switch.paused_at, "tasks still fail")?;
+                    self.check_time(switch.paused_at, "tasks are still failing")?;
                 } else if !is_verified {
                     self.verify(signals).await?;
                     is_verified = true;
@@ -332,7 +332,7 @@ impl Takeover<'_> {
             } else {
                 stable = Some((Instant::now(), switch.watch.failures()));
                 progress.footer(&format!(
-                    "All tasks run after {:.1?}; verifying them for {:?}",
+                    "All tasks running after {:.1?}; verifying them for {:?}",
                     switch.paused_at.elapsed(),
                     self.args.monitor
                 ));
@@ -349,7 +349,7 @@ impl Takeover<'_> {
         let Some(script) = &self.args.verify else {
             return Ok(());
         };
-        let mut outcome = "has not ended".to_owned();
+        let mut outcome = "did not finish".to_owned();
         let attempts = async {
             loop {
                 let mut command = tokio::process::Command::new("sh");
@@ -359,15 +359,15 @@ impl Takeover<'_> {
                     .stdout(Stdio::null());
                 outcome = match command.kill_on_drop(true).status().await {
                     Ok(status) if status.success() => return,
-                    Ok(status) => format!("has failed ({status})"),
-                    Err(error) => format!("cannot be run: {error}"),
+                    Ok(status) => format!("failed ({status})"),
+                    Err(error) => format!("could not be run: {error}"),
                 };
                 tokio::time::sleep(VERIFY_INTERVAL).await;
             }
         };
         let limit = self.args.retry_for.max(VERIFY_INTERVAL);
         let result = signals.or(tokio::time::timeout(limit, attempts)).await?;
-        result.map_err(|_| Error::precondition(format!("the command of --verify {outcome}")))
+        result.map_err(|_| Error::precondition(format!("the --verify command {outcome}")))
     }
 
     /// Marks the takeover as done, and drops the constraints that kept the tasks on their hosts.
@@ -386,14 +386,14 @@ impl Takeover<'_> {
                 })
                 .await
             };
-            let hint = "the services run in this swarm; run the command again to finish";
+            let hint = "the services are running in this swarm; run the command again to finish";
             commit.await.map_err(|error| error.hint(hint))?;
         }
         for member in &setup.members {
             ui.line(&format!("service {}: taken over", member.old.name))?;
         }
         ui.status(
-            "The Docker Swarm keeps the services without tasks, so that --back can return them.",
+            "The Docker Swarm keeps the services with no tasks, so that --back can restore them.",
         );
         Ok(())
     }

@@ -134,10 +134,10 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if new.nodes.iter().any(|node| !old.node(node.id()).is_null()) {
         let error = Error::invalid(
             "--from-docker",
-            format!("{} leads to this swarm", args.from_docker),
+            format!("{} points to this swarm", args.from_docker),
         );
         return Err(error
-            .hint("name the Docker Engine's own socket on a manager of the Docker Swarm")
+            .hint("specify the Docker Engine's own socket on a Docker Swarm manager")
             .into());
     }
     let selected = old.select(&args.stacks)?;
@@ -187,13 +187,13 @@ impl Takeover<'_> {
             .iter()
             .any(|service| service.activity == Activity::Paused);
         if is_resumed {
-            ui.status("Continuing an interrupted takeover.");
+            ui.status("Resuming an interrupted takeover.");
         }
         self.check(ui, old, &mut setup).await?;
         if !self.report(ui, &setup.findings) {
             ui.status(match is_resumed {
                 true => {
-                    "The takeover is unfinished; --back returns the services to the Docker Swarm."
+                    "The takeover is incomplete; --back returns the services to the Docker Swarm."
                 }
                 false => "Nothing was changed.",
             });
@@ -293,7 +293,8 @@ impl Takeover<'_> {
             let mut uses = volumes.iter().flat_map(|held| &held.volume.uses);
             if let Some(used) = uses.find(|used| ids.contains(&used.container_id.as_str())) {
                 setup.findings.warnings.push(format!(
-                    "service {} has an anonymous volume at {}, which is lost with its container, as at any update",
+                    "service {} has an anonymous volume at {}, which will be lost with its \
+                     container, as in any update",
                     member.old.name, used.target
                 ));
             }
@@ -316,7 +317,7 @@ impl Takeover<'_> {
         findings.refusals.iter().for_each(|error| ui.error(error));
         let is_risky = !findings.risks.is_empty() && !self.args.force;
         if is_risky && findings.refusals.is_empty() {
-            ui.hint("--force goes on nevertheless");
+            ui.hint("use --force to continue anyway");
         }
         !is_risky && findings.refusals.is_empty()
     }
@@ -350,7 +351,7 @@ impl Takeover<'_> {
 
 fn timeout(what: &str, limit: Duration, flag: &str) -> Error {
     Error::new(Code::Timeout, format!("{what} after {limit:?}"))
-        .hint(format!("{flag} allows more time"))
+        .hint(format!("increase {flag} to allow more time"))
 }
 
 fn show(ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {

@@ -82,10 +82,11 @@ impl Takeover<'_> {
             return Ok(());
         }
         if copied.len() == secrets.len() {
-            "they have a template or a driver".clone_into(&mut why);
+            "they use a template or a driver".clone_into(&mut why);
         }
         Err(Error::precondition(format!("some secrets cannot be copied: {why}")).hint(format!(
-            "create them from your own files, or on a host with a task that has them, and run the command again:\n  {}",
+            "create them from your own files, or on a host where a task mounts them, then run the \
+             command again:\n  {}",
             commands.join("\n  ")
         )))
     }
@@ -146,14 +147,14 @@ impl Takeover<'_> {
                     ));
                 } else if has_ended(task) || !error.is_empty() {
                     return Ok(Err(format!(
-                        "no container with `cat` starts on {}: {error}",
+                        "cannot start a container with `cat` on {}: {error}",
                         text(&info, "/Name")
                     )));
                 }
             }
             if began.elapsed() >= self.args.prepare_timeout {
                 return Ok(Err(format!(
-                    "a container of {image} has not started in time"
+                    "a container from image {image} did not start in time"
                 )));
             }
             signals.tick().await?;
@@ -196,7 +197,7 @@ impl Takeover<'_> {
         let data = stdout(&stream).filter(|_| ended.get("ExitCode") == Some(&json!(0)));
         let Some(data) = data else {
             return Err(Error::precondition(format!(
-                "secret {name} could not be read in a container"
+                "failed to read secret {name} from a container"
             ))
             .hint("run the command again"));
         };

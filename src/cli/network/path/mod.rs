@@ -88,5 +88,5 @@ async fn tried(client: &Client, source: &Task, ways: TryWays) -> Result<WaysTrie
     };
     let answer = line.from.whole().await?;
     WaysTried::decode(answer.as_slice())
-        .map_err(|error| Error::internal(format!("the node's answer is not understood: {error}")))
+        .map_err(|error| Error::internal(format!("invalid response from the node: {error}")))
 }

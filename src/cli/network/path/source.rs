@@ -37,9 +37,9 @@ pub async fn find(client: &Client, nodes: &[Node], reference: &str) -> Result<Ve
     tasks.truncate(SOURCES_MAX);
     if tasks.is_empty() {
         return Err(Error::precondition(format!(
-            "no task of {reference} is running, and the check runs from one"
+            "{reference} has no running task to run the check from"
         ))
-        .hint(format!("skep explain {reference} says why")));
+        .hint(format!("skep explain {reference} shows why")));
     }
     Ok(tasks)
 }

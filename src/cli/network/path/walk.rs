@@ -145,8 +145,8 @@ impl Scene {
             let faults = &host.report.as_ref()?.faults;
             (nodes.contains(&host.node_id.as_str()) && !faults.is_empty()).then(|| {
                 broken(
-                    format!("the networks of {}: {}", host.hostname, faults.join("; ")),
-                    "skep network check shows when that is mended",
+                    format!("network fault on {}: {}", host.hostname, faults.join("; ")),
+                    "skep network check shows when the fault has cleared",
                 )
             })
         })
@@ -197,8 +197,8 @@ impl Scene {
         if service.is_none() && one.is_none() {
             if name.parse::<IpAddr>().is_err() {
                 return Err(broken(
-                    format!("there is no service, task or address {name}"),
-                    "skep service ls and skep service ps SERVICE show what there is",
+                    format!("no such service, task or address: {name}"),
+                    "list them with skep service ls and skep service ps SERVICE",
                 ));
             }
             let mut steps = vec![step(Check::Outside, to(name))];
@@ -220,8 +220,8 @@ impl Scene {
         let known = service.map_or(name, |service| service.name());
         if targets.is_empty() {
             return Err(broken(
-                format!("no task of {known} runs"),
-                format!("skep explain {known} says why"),
+                format!("{known} has no running tasks"),
+                format!("skep explain {known} shows why"),
             ));
         }
 
@@ -237,8 +237,8 @@ impl Scene {
                 false => "skep service update --network-add NETWORK",
             };
             return Err(broken(
-                format!("{from} and {name} are on no common network"),
-                format!("{command} puts {} on one of {name}'s", source.service_name),
+                format!("{from} and {name} do not share a network"),
+                format!("use {command} to attach {} to one of {name}'s networks", source.service_name),
             ));
         };
         let spec = network.spec.as_ref();
@@ -335,10 +335,10 @@ impl Scene {
                     (text, 3, (!is_meant).then_some(found))
                 }
                 Check::Service => {
-                    let what = format!("the service's address {addr} leads to nobody on {here}");
-                    let remedy = "skep network check shows how its networks are";
+                    let what = format!("service address {addr} reaches no task from {here}");
+                    let remedy = "skep network check shows the state of the node's networks";
                     let found = (!is_open).then(|| broken(what, remedy));
-                    (format!("service's address {addr}"), 2, found)
+                    (format!("service address {addr}"), 2, found)
                 }
                 Check::Task(name, node) => {
                     let found = (!is_open).then(|| {
@@ -356,10 +356,10 @@ impl Scene {
                     let (there, bytes) = (self.node_name(node), step.way.bytes);
                     let found = (!is_open).then(|| {
                         broken(
-                            format!("packets of {bytes} bytes do not pass from {here} to {there}"),
+                            format!("packets of {bytes} bytes do not get from {here} to {there}"),
                             format!(
-                                "hosts put 50 bytes around each: let {} pass between them, or \
-                                 make the network with --opt {MTU}=N",
+                                "the overlay adds 50 bytes per packet: allow an MTU of {} between \
+                                 the hosts, or create the network with --opt {MTU}=N",
                                 bytes + 50
                             ),
                         )
@@ -368,9 +368,9 @@ impl Scene {
                 }
                 Check::Node(_) => continue,
                 Check::Outside => {
-                    let what = format!("{addr} does not answer {}", source_name(source));
-                    let remedy = "it is nobody's in this swarm: ask it from the node itself; tasks \
-                                  on internal networks only reach nothing outside";
+                    let what = format!("{addr} does not respond to {}", source_name(source));
+                    let remedy = "the address is outside this swarm: try it from the node itself; tasks \
+                         attached only to internal networks cannot reach external addresses";
                     (
                         format!("{addr}, outside"),
                         0,
@@ -382,9 +382,9 @@ impl Scene {
                     let remedy = self.faults(&[&source.node_id]).map_or_else(
                         || {
                             format!(
-                                "skep service ps {service} shows whether it has a ready task; a \
-                                 firewall on {here} has to forward between its bridges, and \
-                                 internal networks reach no published port"
+                                "skep service ps {service} shows whether it has a ready task; the \
+                                 firewall on {here} must allow forwarding between its bridges, \
+                                 and internal networks cannot reach published ports"
                             )
                         },
                         |found| found.what,
@@ -398,10 +398,11 @@ impl Scene {
                 Check::Port => {
                     let port = step.way.port;
                     let remedy = match tried.refused {
-                        true => "nothing listens there, or on the container's own localhost only",
-                        false => "something in the container drops connections to it",
+                        true => "nothing is listening on that port, or only on the container's \
+                             localhost",
+                        false => "something in the container is dropping connections to that port",
                     };
-                    let what = format!("port {port} of {addr} takes no connections");
+                    let what = format!("port {port} of {addr} does not accept connections");
                     (
                         format!("port {port} of {addr}"),
                         4,
@@ -432,23 +433,23 @@ impl Scene {
         }
         if !tried.error.is_empty() {
             return broken(
-                format!("names are not answered on {here}: {}", tried.error),
-                "let containers ask port 53, UDP and TCP, on the interfaces skep-*",
+                format!("DNS lookups fail on {here}: {}", tried.error),
+                "allow containers to reach port 53, UDP and TCP, on the skep-* interfaces",
             );
         }
         if tried.addrs.is_empty() {
             return broken(
-                format!("nobody is called {name} there"),
-                "only healthy tasks are found: skep service ps shows them",
+                format!("{name} does not resolve in the container"),
+                "only healthy tasks are resolved: check skep service ps",
             );
         }
         broken(
             format!(
-                "{name} is {} there, and should be {}",
+                "{name} resolves to {}, expected {}",
                 tried.addrs.join(", "),
                 expected.join(", ")
             ),
-            "something else has that name on one of its networks: ask for NAME.NETWORK",
+            "something else has the same name on one of its networks: use NAME.NETWORK",
         )
     }
 
@@ -460,23 +461,25 @@ impl Scene {
         }
         if node == source.node_id {
             return broken(
-                format!("{name} does not answer on its own node {at}"),
-                "a firewall of the node, or in the container, keeps them apart",
+                format!("{name} does not respond on its own node {at}"),
+                "a firewall on the node or in the container is blocking the traffic",
             );
         }
         let addrs = [self.node_addr(&source.node_id), self.node_addr(node)].join(" and ");
         if there {
             return broken(
-                format!("nothing of networks passes from {here} to {at}"),
+                format!("no overlay traffic gets from {here} to {at}"),
                 format!(
-                    "open UDP port 4789 (or that of --data-path-port) between {addrs}, both ways"
+                    "open UDP port 4789 (or the --data-path-port) between {addrs}, in both \
+                     directions"
                 ),
             );
         }
         broken(
-            format!("{here} does not reach {at}"),
+            format!("{here} cannot reach {at}"),
             format!(
-                "see that {addrs} reach each other, and that UDP port 4789 is open between them"
+                "check that {addrs} can reach each other, and that UDP port 4789 is open between \
+                 them"
             ),
         )
     }

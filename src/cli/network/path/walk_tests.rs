@@ -122,17 +122,17 @@ fn the_deepest_break_is_told_with_what_to_do() {
     assert_eq!(found("db:5432", &[]), None);
     let all_but_the_node = ["Task(", "Service", "Whole", "Port"];
     let link = found("db", &all_but_the_node).unwrap();
-    assert_eq!(link.what, "nothing of networks passes from alpha to beta");
+    assert_eq!(link.what, "no overlay traffic gets from alpha to beta");
     assert!(link.remedy.contains("4789"), "{link:?}");
     let node = found("db", &["Task(", "Service", "Whole", "Node("]).unwrap();
-    assert_eq!(node.what, "alpha does not reach beta");
+    assert_eq!(node.what, "alpha cannot reach beta");
     let whole = found("db", &["Whole"]).unwrap();
     assert!(whole.what.contains("1450 bytes"), "{whole:?}");
     assert!(
         found("db", &["Name"])
             .unwrap()
             .what
-            .contains("not answered")
+            .contains("DNS lookups fail")
     );
     assert!(found("db", &["Service"]).unwrap().what.contains("10.0.1.3"));
     assert!(found("db:80", &["Port"]).unwrap().what.contains("port 80"));
@@ -141,7 +141,7 @@ fn the_deepest_break_is_told_with_what_to_do() {
         found("8.8.8.8", &["Outside"])
             .unwrap()
             .remedy
-            .contains("nobody's")
+            .contains("outside this swarm")
     );
 }
 
@@ -182,6 +182,6 @@ fn where_there_can_be_no_way_it_is_said() {
             .steps(&scene.tasks[0], &Destination::parse(name))
             .unwrap_err()
     };
-    assert_eq!(ask("far").what, "web.1 and far are on no common network");
-    assert!(ask("nobody").what.contains("no service"));
+    assert_eq!(ask("far").what, "web.1 and far do not share a network");
+    assert!(ask("nobody").what.contains("no such service"));
 }

@@ -73,8 +73,8 @@ impl Flags {
         match (&mut spec.schedule, given) {
             (Some(schedule), _) => self.apply_schedule(schedule),
             (None, Some((_, flag))) => {
-                return Err(Error::invalid(flag, "there is no schedule that it is for")
-                    .hint("say when the job runs: --schedule \"0 3 * * *\""));
+                return Err(Error::invalid(flag, "requires a schedule")
+                    .hint("specify when the job runs: --schedule \"0 3 * * *\""));
             }
             (None, None) => {}
         }

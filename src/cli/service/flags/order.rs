@@ -46,7 +46,7 @@ fn dependency(text: &str) -> Result<Dependency, String> {
         )
     })?;
     if service.is_empty() {
-        return Err("expected the name of a service, as in db:healthy".into());
+        return Err("expected a service name, as in db:healthy".into());
     }
     Ok(Dependency {
         service: service.to_owned(),
@@ -88,8 +88,8 @@ fn limit(spec: &mut ServiceSpec, timeout_ns: Option<i64>) -> Result<()> {
     };
     if spec.depends_on.is_empty() {
         return Err(
-            Error::invalid("--depends-on-timeout", "there is no service to wait for")
-                .hint("name one: --depends-on db:healthy"),
+            Error::invalid("--depends-on-timeout", "the service has no dependencies to wait for")
+                .hint("add one: --depends-on db:healthy"),
         );
     }
     for dependency in &mut spec.depends_on {

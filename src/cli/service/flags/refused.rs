@@ -10,7 +10,7 @@ pub struct Flags {
 }
 
 fn credential_spec(_: &str) -> Result<String, String> {
-    Err("credential specs are for containers on Windows; nodes run Linux".into())
+    Err("credential specs apply only to Windows containers; Skep nodes run Linux".into())
 }
 
 #[cfg(test)]

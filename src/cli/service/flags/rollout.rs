@@ -107,7 +107,7 @@ fn update_action(word: &str) -> Result<FailureAction, String> {
 
 fn rollback_action(word: &str) -> Result<FailureAction, String> {
     match FailureAction::from_word(word) {
-        Some(FailureAction::Rollback) => Err("a rollback is not rolled back again".into()),
+        Some(FailureAction::Rollback) => Err("a rollback cannot itself be rolled back".into()),
         Some(action) => Ok(action),
         None => Err("expected one of pause, continue".into()),
     }

@@ -51,7 +51,7 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.interactive && args.tty && !terminal::is_stdin() {
         return Err(Error::invalid("--tty", "the input device is not a TTY")
-            .hint("leave --tty out where stdin is a file or a pipe")
+            .hint("omit --tty when stdin is a file or a pipe")
             .into());
     }
     let client = session.client().await?;

@@ -104,8 +104,8 @@ async fn running(client: &Client, reference: &str) -> Result<Vec<Task>> {
     tasks.retain(|task| task.state() == TaskState::Running);
     tasks.sort_by_key(|task| (!task.is_live(), task.slot, task.short_name()));
     if tasks.is_empty() {
-        return Err(Error::precondition(format!("no task of {reference} runs"))
-            .hint(format!("skep explain {reference} says why")));
+        return Err(Error::precondition(format!("{reference} has no running tasks"))
+            .hint(format!("skep explain {reference} shows why")));
     }
     Ok(tasks)
 }

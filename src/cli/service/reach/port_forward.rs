@@ -61,8 +61,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     for ports in &args.ports {
         let wanted = SocketAddr::new(args.address, ports.here);
         let listener = TcpListener::bind(wanted).await.map_err(|e| {
-            Error::precondition(format!("cannot listen at {wanted}: {e}"))
-                .hint("another port of this machine goes before the colon: 8081:80")
+            Error::precondition(format!("cannot listen on {wanted}: {e}"))
+                .hint("specify a different local port before the colon: 8081:80")
         })?;
         let bound = listener.local_addr()?;
         ui.line(&format!("{bound} -> {}:{}", args.reference, ports.there))?;

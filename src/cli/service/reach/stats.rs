@@ -137,7 +137,7 @@ async fn follow(
         while let Some(end) = read.iter().position(|byte| *byte == b'\n') {
             let rest = read.split_off(end + 1);
             let usage: Usage = serde_json::from_slice(&read)
-                .map_err(|e| Error::internal(format!("the engine's answer cannot be read: {e}")))?;
+                .map_err(|e| Error::internal(format!("invalid response from the engine: {e}")))?;
             read = rest;
             let row = usage.row(&task.short_name(), &names.hostname);
             if out.send((task.id().to_owned(), Ok(row))).await.is_err() {
@@ -145,7 +145,7 @@ async fn follow(
             }
         }
         if read.len() > LINE_BYTES_MAX {
-            return Err(Error::internal("the engine's answer is far too long"));
+            return Err(Error::internal("the engine's response is too large"));
         }
     }
 }

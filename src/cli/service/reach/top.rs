@@ -69,7 +69,7 @@ async fn processes(client: &Client, task: &Task, options: &str) -> Result<(Strin
     let line = client.reach(task.id(), what).await?;
     let said = line.from.whole().await?;
     let found = serde_json::from_slice(&said)
-        .map_err(|e| Error::internal(format!("the engine's answer cannot be read: {e}")))?;
+        .map_err(|e| Error::internal(format!("invalid response from the engine: {e}")))?;
     Ok((line.names.hostname, found))
 }
 

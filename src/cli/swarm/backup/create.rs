@@ -43,8 +43,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let is_stdout = args.file == Path::new("-");
     if is_stdout && ui.is_out_terminal() {
         return Err(
-            Error::invalid("FILE", "a backup is not shown on a terminal")
-                .hint("name a file, or redirect stdout")
+            Error::invalid("FILE", "refusing to write a backup to a terminal")
+                .hint("specify a file, or redirect stdout")
                 .into(),
         );
     }
@@ -93,8 +93,8 @@ async fn write(client: &Client, output: Output, path: &Path, lock: &Lock) -> Res
         }
     }
     decoder.finish().map_err(|_| {
-        Error::unavailable("the manager ended before the backup was complete")
-            .hint("no file was made or changed: try again, or ask another manager with --host")
+        Error::unavailable("the manager closed the stream before the backup was complete")
+            .hint("no file was created or changed; try again, or use another manager with --host")
     })?;
     sealing
         .finish()

@@ -115,7 +115,7 @@ fn render(rows: &[Row], now_ns: i64, format: Option<&str>) -> Result<String> {
     let mut listing = Listing::new(COLUMNS);
     for row in rows {
         let kind = Kind::try_from(row.kind)
-            .map_err(|_| Error::internal("an object of no kind in a backup"))?;
+            .map_err(|_| Error::internal("the backup contains an object of unknown kind"))?;
         listing.push(vec![
             kind.word().to_owned(),
             row.name.clone(),

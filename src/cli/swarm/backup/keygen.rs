@@ -16,7 +16,7 @@ pub struct Args {}
 pub fn run(_: &Args, ui: &mut Ui) -> CommandResult {
     if ui.is_out_terminal() {
         return Err(
-            Error::invalid("stdout", "a private key is not shown on a terminal")
+            Error::invalid("stdout", "refusing to write a private key to a terminal")
                 .hint("skep swarm backup keygen > backup.key")
                 .into(),
         );

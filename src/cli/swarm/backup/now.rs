@@ -40,16 +40,16 @@ impl Flags {
         let volume = volume.to_owned();
         let response = client.write(Verb::RunBackup(RunBackup { volume })).await;
         let response = response.map_err(|error| match error.field.as_str() {
-            "verb" => Error::precondition("this manager's version of Skep has no --now")
-                .hint("skep swarm upgrade --check says which hosts to upgrade"),
+            "verb" => Error::precondition("this manager's Skep version does not support --now")
+                .hint("skep swarm upgrade --check shows which hosts to upgrade"),
             _ => error,
         })?;
         let mut awaited = statuses(response.object.unwrap_or_default());
         awaited.retain(|(_, status)| status.is_requested());
         let times = awaited.iter().map(|(_, status)| status.due_at_ns);
         let asked_at = times.max().ok_or_else(|| {
-            Error::unavailable("the backup was requested, but its outcome is not known")
-                .hint("skep info and skep volume inspect show the newest backups")
+            Error::unavailable("the backup was requested, but its outcome is unknown")
+                .hint("skep info and skep volume inspect show the latest backups")
         })?;
         awaited.retain(|(_, status)| status.due_at_ns == asked_at);
         let schedule = client.cluster().await?.spec.and_then(|spec| spec.backup);
@@ -68,9 +68,9 @@ impl Flags {
                 }
                 if started.elapsed() > limit {
                     let waited = human::exact(self.wait_timeout);
-                    let text = format!("the backup of {what} is not complete after {waited}");
+                    let text = format!("the backup of {what} did not complete within {waited}");
                     return Err(Error::new(Code::Timeout, text)
-                        .hint("it goes on; skep explain shows a failure"));
+                        .hint("it continues in the background; skep explain reports it if it fails"));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             };
@@ -80,7 +80,7 @@ impl Flags {
             if !quiet {
                 let size = human::bytes(i64::try_from(done.bytes).unwrap_or(i64::MAX));
                 let to = match directory.as_str() {
-                    "" => format!("as {} by the command", done.name),
+                    "" => format!("as {} via the backup command", done.name),
                     _ => format!("to {}", Path::new(&directory).join(&done.name).display()),
                 };
                 ui.status(&format!("Backed up {what} {to} on {}: {size}.", done.host));

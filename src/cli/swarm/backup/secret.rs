@@ -37,8 +37,8 @@ impl Close {
             Some(passphrase) => passphrase,
             None => {
                 let first = ask("Passphrase for the backup: ").await?;
-                if std::io::stdin().is_terminal() && ask("The same again: ").await? != first {
-                    return Err(Error::invalid("passphrase", "the two are not the same")
+                if std::io::stdin().is_terminal() && ask("Confirm passphrase: ").await? != first {
+                    return Err(Error::invalid("passphrase", "the passphrases do not match")
                         .hint("try again; nothing was written"));
                 }
                 first
@@ -46,8 +46,8 @@ impl Close {
         };
         if passphrase.is_empty() {
             return Err(
-                Error::invalid("passphrase", "is empty: a backup holds every secret")
-                    .hint("give one with --passphrase-file, or a public key with --recipient"),
+                Error::invalid("passphrase", "must not be empty: a backup contains every secret")
+                    .hint("provide one with --passphrase-file, or a public key with --recipient"),
             );
         }
         Ok(Lock::Passphrase(passphrase))
@@ -80,8 +80,8 @@ impl Open {
         }
         if !wants_passphrase {
             return Err(
-                Error::invalid("--identity", "the backup is encrypted for a key")
-                    .hint("name the file with the private key: --identity FILE"),
+                Error::invalid("--identity", "the backup is encrypted with a public key")
+                    .hint("specify the private key file: --identity FILE"),
             );
         }
         let passphrase = match known(self.passphrase_file.as_deref())? {
@@ -89,11 +89,11 @@ impl Open {
             None if is_stdin => {
                 return Err(Error::invalid(
                     "passphrase",
-                    "cannot be asked for while the backup is read from the standard input",
+                    "cannot prompt for it while reading the backup from stdin",
                 )
-                .hint("give it with --passphrase-file"));
+                .hint("provide it with --passphrase-file"));
             }
-            None => ask("Passphrase of the backup: ").await?,
+            None => ask("Passphrase for the backup: ").await?,
         };
         Ok(Some(Opener::Passphrase(passphrase)))
     }
@@ -120,6 +120,6 @@ fn read(flag: &str, path: &Path) -> Result<String> {
 async fn ask(prompt: &'static str) -> Result<String> {
     tokio::task::spawn_blocking(move || secret::read(prompt, LINE_BYTES_MAX))
         .await
-        .map_err(|e| Error::internal(format!("the passphrase was not read: {e}")))?
-        .map_err(|e| Error::internal(format!("the passphrase cannot be read: {e}")))
+        .map_err(|e| Error::internal(format!("failed to read the passphrase: {e}")))?
+        .map_err(|e| Error::internal(format!("failed to read the passphrase: {e}")))
 }

@@ -104,10 +104,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if client.info().await?.state() != SwarmState::Inactive {
         // Nobody enters a passphrase in vain, or is told to leave the swarm for the wrong file.
         let hint = match args.content(false).await {
-            Ok(_) => "a backup is restored on a host that is in none: skep swarm leave --force",
+            Ok(_) => "a backup can only be restored on a host that is not in a swarm: skep swarm leave \
+                 --force",
             Err(error) if error.code() == Code::Invalid => {
-                "a backup is restored on a host that is in none; before this one leaves, check the \
-                 file: skep swarm backup inspect FILE"
+                "a backup can only be restored on a host that is not in a swarm; before leaving, \
+                 check the file: skep swarm backup inspect FILE"
             }
             Err(error) => return Err(error.into()),
         };
@@ -127,7 +128,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     // A read error comes first, because it explains why the daemon got an incomplete backup. The
     // timeout is for a read that hangs after the daemon has stopped receiving.
     if let Ok(read) = tokio::time::timeout(READ_TIMEOUT, read).await {
-        read.map_err(|e| Error::internal(format!("the backup was not read: {e}")))??;
+        read.map_err(|e| Error::internal(format!("failed to read the backup: {e}")))??;
     }
     let restored = restored?;
     ui.data(&format!(
@@ -138,16 +139,16 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     ))?;
     if !restored.lost.is_empty() {
         ui.data(&format!(
-            "\nThe managers of that time are listed as down: {}.\n\
-             'skep node rm' removes them; 'skep swarm join-token manager' adds new ones.\n",
+            "\nThe previous managers are listed as down: {}.\n'skep node rm' removes them; 'skep \
+             swarm join-token manager' adds new ones.\n",
             restored.lost.join(", ")
         ))?;
     }
     if !restored.awaited.is_empty() {
         ui.data(&format!(
-            "\nWorkers that know the managers by name come by themselves. On each of the others, \
-             run the following command:\n\n    skep swarm rejoin {}\n\n\
-             Until then their containers run on. Awaited: {}\n",
+            "\nWorkers that know the managers by name reconnect automatically. On each of the \
+             others, run the following command:\n\n    skep swarm rejoin {}\n\nTheir containers \
+             keep running in the meantime. Waiting for: {}\n",
             restored.addr,
             restored.awaited.join(", ")
         ))?;

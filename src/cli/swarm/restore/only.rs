@@ -116,7 +116,7 @@ pub async fn run(
     }
     let Some(waiting) = apply else {
         if outcome > Outcome::Nothing {
-            ui.hint("nothing was changed; --apply does this");
+            ui.hint("nothing was changed; add --apply to make these changes");
         }
         return outcome.result();
     };
@@ -167,12 +167,12 @@ fn require_same_swarm(file: &str, head: &BackupHead, own: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::precondition(format!(
-        "{file} is a backup of another swarm: it is of {} from {}, and this is {own}",
+        "{file} is a backup of another swarm ({}, taken {}); this swarm is {own}",
         head.cluster_id,
         human::rfc3339(head.at_ns),
     ))
     .hint(
-        "nothing was changed: name a backup of this swarm, or copy from the other one with \
+        "nothing was changed: specify a backup of this swarm, or copy from the other one with \
          --from-other-swarm",
     ))
 }
@@ -187,7 +187,7 @@ impl Taken {
                     Code::NotFound,
                     format!("the backup has no {} {wanted}", kind.word()),
                 )
-                .hint("skep swarm backup inspect FILE lists what it has; nothing was changed"));
+                .hint("skep swarm backup inspect FILE lists its contents; nothing was changed"));
             }
         }
         let order = |object: &Object| KINDS.iter().position(|kind| object.kind() == Some(*kind));
@@ -213,7 +213,7 @@ async fn step(client: &Client, object: &Object) -> Result<Step> {
     let now = now.filter(|now| self::name(now).eq_ignore_ascii_case(&name));
     if let Some(object::Object::Network(network)) = &object.object {
         return Ok(match now {
-            Some(_) => said("exists, and stays as it is", None),
+            Some(_) => said("already exists, left unchanged", None),
             None => said(
                 "create",
                 Some(Verb::CreateNetwork(CreateNetwork {
@@ -222,7 +222,7 @@ async fn step(client: &Client, object: &Object) -> Result<Step> {
             ),
         });
     }
-    let spec = spec_of(object).ok_or_else(|| Error::internal("an object without a spec"))?;
+    let spec = spec_of(object).ok_or_else(|| Error::internal("the object has no spec"))?;
     let Some(now) = now.as_ref().and_then(StoredFile::of) else {
         let create = CreateFile {
             kind: kind.into(),
@@ -240,7 +240,7 @@ async fn step(client: &Client, object: &Object) -> Result<Step> {
         spec: Some(spec),
         keep_services: false,
     };
-    let what = "update, and services that use it follow if its value is another one";
+    let what = "update, along with the services that use it if its value differs";
     Ok(said(what, Some(Verb::UpdateFile(update))))
 }
 

@@ -71,7 +71,7 @@ fn step(
     // What the swarm has learned since is newer than the backup.
     match now.map(|now| (now.current(), now.copies.is_empty())) {
         Some((Some(copy), _)) => return said(format!("stays on {}", copy.hostname), None),
-        Some((None, false)) => return said("stays as it is, without a current copy".into(), None),
+        Some((None, false)) => return said("left unchanged, with no current copy".into(), None),
         Some((None, true)) | None => {}
     }
     let holders = || nodes.iter().filter(|node| !node.lacks_volume(name));
@@ -79,8 +79,8 @@ fn step(
     let node = node.or_else(|| holders().find(|node| node.hostname() == copy.hostname));
     let Some(node) = node else {
         let what = format!(
-            "was on {}, and is not there any more; unless another node has it, it starts empty \
-             (skep volume restore NODE/{name} FILE first fills it)",
+            "is no longer on {}; unless another node has it, it starts empty (to fill it, first \
+             run skep volume restore NODE/{name} FILE)",
             copy.hostname
         );
         return said(what, None);

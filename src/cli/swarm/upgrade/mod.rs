@@ -68,7 +68,7 @@ async fn finish(client: &Client, ui: &mut Ui) -> CommandResult {
     let known = nodes.iter().filter_map(|node| node.manager.as_ref());
     let level = known.map(|manager| manager.level).max().unwrap_or(0).max(1);
     client.write(Verb::RaiseLevel(RaiseLevel { level })).await?;
-    ui.line(&format!("The state of the swarm has level {level}."))?;
+    ui.line(&format!("The swarm's state is at level {level}."))?;
     Ok(())
 }
 
@@ -93,7 +93,7 @@ async fn last_backup(client: &Client) -> Result<i64> {
         }
         Ok(last)
     };
-    let late = |_| Error::new(Code::Timeout, "the audit log was not read in time");
+    let late = |_| Error::new(Code::Timeout, "timed out reading the audit log");
     tokio::time::timeout(client.timeout(), read)
         .await
         .map_err(late)?

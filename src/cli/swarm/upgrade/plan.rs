@@ -91,13 +91,14 @@ impl Plan {
         let needed = all / 2 + 1;
         if all < 3 {
             self.notes.push(format!(
-                "with {all} {} the swarm takes no changes while one restarts; containers run on",
+                "with {all} {} the swarm accepts no changes while one restarts; containers keep \
+                 running",
                 if all == 1 { "manager" } else { "managers" }
             ));
         } else if reached <= needed {
             self.problems.push(format!(
-                "managers: {reached} of {all} can be reached, and {needed} have to be while one \
-                 restarts"
+                "managers: {reached} of {all} are reachable, and {needed} must stay reachable \
+                 while one restarts"
             ));
         }
     }
@@ -107,9 +108,9 @@ impl Plan {
         match seen.backup_ns {
             0 => self
                 .problems
-                .push("backup: none is known; skep swarm backup FILE writes one".to_owned()),
+                .push("backup: none found; create one with skep swarm backup FILE".to_owned()),
             at if seen.now_ns.saturating_sub(at) > BACKUP_NS_MAX => self.problems.push(format!(
-                "backup: the last one was written {}; skep swarm backup FILE writes one",
+                "backup: the last one was written {}; create a new one with skep swarm backup FILE",
                 ago.to_lowercase()
             )),
             _ => self
@@ -123,7 +124,7 @@ impl Plan {
             let state = service.update_status.as_ref().map(|status| status.state());
             if let Some(State::Updating | State::RollbackStarted | State::Canary) = state {
                 self.problems.push(format!(
-                    "service {}: an update is under way; wait for its end",
+                    "service {}: an update is in progress; wait for it to finish",
                     service.name()
                 ));
             }
@@ -134,8 +135,8 @@ impl Plan {
         let newest = self.hosts.iter().map(|host| host.level).max().unwrap_or(0);
         if cluster.level.max(1) < newest && self.next().is_none() {
             self.notes.push(
-                "the older version may come back until something new is used, or until skep swarm \
-                 upgrade --finish"
+                "you can downgrade until a new feature is used, or until skep swarm upgrade \
+                 --finish"
                     .to_owned(),
             );
         }
@@ -196,7 +197,7 @@ impl Plan {
         match self.next() {
             Some(next) => format!("next: upgrade Skep on {}\n", next.name),
             None => format!(
-                "ready: all hosts have the same version; an upgrade begins with {}\n",
+                "ready: all hosts have the same version; start an upgrade with {}\n",
                 first.name
             ),
         }
@@ -221,12 +222,12 @@ fn host(node: &Node, seen: &Seen) -> Host {
         });
     }
     if role == "leader" && seen.nodes.iter().filter(|n| n.manager.is_some()).count() > 1 {
-        notes.push("hands over the leadership when it stops".to_owned());
+        notes.push("hands over leadership when it stops".to_owned());
     }
     let alone = only_here(seen, node.id());
     if !alone.is_empty() {
         notes.push(format!(
-            "has the only task of {}: it runs on while Skep restarts, not while the host does",
+            "has the only task of {}: it survives a Skep restart, but not a reboot",
             alone.join(", ")
         ));
     }

@@ -61,14 +61,14 @@ fn a_swarm_that_is_well_begins_with_a_worker() {
     assert!(plan.is_ready());
     insta::assert_snapshot!(plan.text(), @"
     HOST      ROLE      SKEP      NOTES
-    work-9    worker    0.1.0     has the only task of db: it runs on while Skep restarts, not while the host does
+    work-9    worker    0.1.0     has the only task of db: it survives a Skep restart, but not a reboot
     work-10   worker    0.1.0
     beta      manager   0.1.0
     gamma     manager   0.1.0
-    alpha     leader    0.1.0     hands over the leadership when it stops
+    alpha     leader    0.1.0     hands over leadership when it stops
 
     last backup: about an hour ago
-    ready: all hosts have the same version; an upgrade begins with work-9
+    ready: all hosts have the same version; start an upgrade with work-9
     ");
 }
 
@@ -92,11 +92,11 @@ fn the_hosts_follow_each_other_and_the_leader_is_last() {
     assert_eq!(order, ["work-9", "work-10", "beta", "gamma", "alpha"]);
     let done = Plan::new(&seen).text();
     assert!(
-        done.contains("may come back until something new is used"),
+        done.contains("can downgrade until a new feature is used"),
         "{done}"
     );
     seen.cluster.level = 2;
-    assert!(!Plan::new(&seen).text().contains("may come back"));
+    assert!(!Plan::new(&seen).text().contains("can downgrade"));
 }
 
 #[test]
@@ -114,17 +114,17 @@ fn whatever_speaks_against_it_is_named() {
     assert!(!plan.is_ready());
     insta::assert_snapshot!(plan.text(), @"
     HOST      ROLE      SKEP      NOTES
-    work-9    worker    0.1.0     has the only task of db: it runs on while Skep restarts, not while the host does
+    work-9    worker    0.1.0     has the only task of db: it survives a Skep restart, but not a reboot
     work-10   worker    0.1.0     its daemon is not connected
     beta      manager   0.1.0     the other managers cannot reach it
     gamma     manager   0.1.0
-    alpha     leader    0.1.0     hands over the leadership when it stops
+    alpha     leader    0.1.0     hands over leadership when it stops
 
     not ready: work-10: its daemon is not connected
     not ready: beta: the other managers cannot reach it
-    not ready: managers: 2 of 3 can be reached, and 2 have to be while one restarts
-    not ready: backup: the last one was written 2 days ago; skep swarm backup FILE writes one
-    not ready: service web: an update is under way; wait for its end
+    not ready: managers: 2 of 3 are reachable, and 2 must stay reachable while one restarts
+    not ready: backup: the last one was written 2 days ago; create a new one with skep swarm backup FILE
+    not ready: service web: an update is in progress; wait for it to finish
     ");
 
     let alone = Seen {
@@ -135,9 +135,9 @@ fn whatever_speaks_against_it_is_named() {
     };
     let text = Plan::new(&alone).text();
     assert!(
-        text.contains("with 1 manager the swarm takes no changes"),
+        text.contains("with 1 manager the swarm accepts no changes"),
         "{text}"
     );
-    assert!(text.contains("backup: none is known"), "{text}");
+    assert!(text.contains("backup: none found"), "{text}");
     assert!(!text.contains("hands over"), "{text}");
 }

@@ -58,8 +58,8 @@ impl Target {
                 name: name.to_owned(),
             }),
             _ => Err(
-                Error::invalid("DEST", format!("there is no folder {}", folder.display()))
-                    .hint("make it first"),
+                Error::invalid("DEST", format!("no such directory: {}", folder.display()))
+                    .hint("create it first"),
             ),
         }
     }
@@ -92,7 +92,7 @@ fn unpack_into(folder: &Path, mut archive: tar::Archive<impl Read>) -> io::Resul
     for entry in archive.entries()? {
         let mut entry = entry?;
         if entry.path()?.components().count() > DEPTH_MAX {
-            let what = format!("a file is in more than {DEPTH_MAX} folders within each other");
+            let what = format!("a file is nested more than {DEPTH_MAX} directories deep");
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         if entry.header().entry_type().is_dir() {
@@ -238,7 +238,7 @@ mod tests {
             .unwrap();
         drop(out);
         let error = unpacked.await.unwrap().unwrap_err();
-        assert!(error.message.contains("256 folders"), "{error}");
+        assert!(error.message.contains("256 directories"), "{error}");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 

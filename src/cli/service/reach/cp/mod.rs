@@ -67,7 +67,7 @@ fn place(text: &str) -> Result<CopyPath, String> {
         // Local paths may contain a colon if they begin with `/` or `.`.
         Some((reference, path)) if !reference.is_empty() && !text.starts_with(['/', '.']) => {
             if path.is_empty() {
-                return Err("the path in the container is missing, as in web:/etc/hosts".into());
+                return Err("missing container path; expected a form such as web:/etc/hosts".into());
             }
             Ok(CopyPath::Container {
                 reference: reference.to_owned(),
@@ -81,7 +81,7 @@ fn place(text: &str) -> Result<CopyPath, String> {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let usage = |message: &str| {
-        let hint = "one of both is a container's: skep service cp web:/etc/hosts .";
+        let hint = "exactly one path must be in a container: skep service cp web:/etc/hosts .";
         CommandError::usage(Error::new(Code::Invalid, message).hint(hint))
     };
     let container = args.container.as_deref();
@@ -92,7 +92,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 CopyPath::Stdio => print(&client, ui, &reference, &path).await,
                 CopyPath::Local(to) => Ok(fetch(&client, &reference, &path, &to).await?),
                 CopyPath::Container { .. } => {
-                    Err(usage("copying between containers is not possible"))
+                    Err(usage("copying between containers is not supported"))
                 }
             }
         }
@@ -167,12 +167,12 @@ async fn fetch(client: &Client, reference: &str, path: &str, to: &Path) -> Resul
     };
     let (carried, unpacked) = tokio::join!(carried, unpacked);
     carried?;
-    unpacked.map_err(|e| Error::internal(format!("the copy was not finished: {e}")))?
+    unpacked.map_err(|e| Error::internal(format!("the copy did not complete: {e}")))?
 }
 
 async fn send(client: &Client, from: &Path, reference: &str, path: &str) -> Result<()> {
     let unreadable = |e: std::io::Error| {
-        Error::invalid("SRC", format!("{}: {e}", from.display())).hint("name a file that is here")
+        Error::invalid("SRC", format!("{}: {e}", from.display())).hint("specify an existing local file")
     };
     let found = std::fs::symlink_metadata(from).map_err(unreadable)?;
     let own = from.canonicalize().map_err(unreadable)?;
@@ -182,12 +182,12 @@ async fn send(client: &Client, from: &Path, reference: &str, path: &str) -> Resu
         Some(stat) if stat.is_folder() => (path.to_owned(), own),
         Some(_) if found.is_dir() => {
             return Err(Error::precondition(format!(
-                "cannot copy a folder over the file {path}"
+                "cannot overwrite file {path} with a directory"
             )));
         }
         None if path.ends_with('/') && !found.is_dir() => {
             return Err(Error::precondition(format!(
-                "there is no folder {path} in the container"
+                "no such directory in the container: {path}"
             )));
         }
         Some(_) | None => split(path)?,
@@ -204,7 +204,7 @@ async fn send(client: &Client, from: &Path, reference: &str, path: &str) -> Resu
         }
         packed
             .await
-            .map_err(|e| Error::internal(format!("the copy was not finished: {e}")))??;
+            .map_err(|e| Error::internal(format!("the copy did not complete: {e}")))??;
         let _ = to.end().await;
         Ok(())
     };
@@ -261,7 +261,7 @@ fn split(path: &str) -> Result<(String, OsString)> {
     let trimmed = path.trim_end_matches('/');
     let (folder, name) = trimmed.rsplit_once('/').unwrap_or((".", trimmed));
     if name.is_empty() || [".", ".."].contains(&name) {
-        return Err(Error::invalid("DEST", format!("{path} names no file")));
+        return Err(Error::invalid("DEST", format!("{path} has no file name")));
     }
     let folder = if folder.is_empty() { "/" } else { folder };
     Ok((folder.to_owned(), name.into()))
