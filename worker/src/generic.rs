@@ -16,7 +16,7 @@ pub fn declared(texts: &[String]) -> Result<Vec<GenericResource>> {
     let field = "generic-resource";
     let wrong = |text: &str, why: &str| {
         Error::invalid(field, format!("{text:?}: {why}"))
-            .hint("write KIND=N for a number, or KIND=NAME once for each name: SSD=3, GPU=uuid1")
+            .hint("use KIND=N for a count, or one KIND=NAME per named resource: SSD=3, GPU=uuid1")
     };
     if texts.len() > RESOURCES_MAX {
         return Err(Error::invalid(
@@ -30,20 +30,20 @@ pub fn declared(texts: &[String]) -> Result<Vec<GenericResource>> {
     let mut all: Vec<GenericResource> = Vec::new();
     for text in texts {
         let Some((kind, value)) = text.split_once('=') else {
-            return Err(wrong(text, "there is no ="));
+            return Err(wrong(text, "expected KIND=VALUE"));
         };
         let (kind, value) = (kind.trim(), value.trim());
         let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if kind.is_empty() || kind.len() > 63 || !kind.chars().all(word) {
-            return Err(wrong(text, "a kind has letters, digits, -, _ and ."));
+            return Err(wrong(text, "kind must be 1 to 63 letters, digits, -, _ or ."));
         }
         let known = all.iter_mut().find(|r| r.kind == kind);
         if let Ok(count) = value.parse::<i64>() {
             if !(0..=COUNT_MAX).contains(&count) {
-                return Err(wrong(text, "the number lies between 0 and 1000000000"));
+                return Err(wrong(text, "count must be between 0 and 1000000000"));
             }
             if known.is_some() {
-                return Err(wrong(text, "the kind was named before"));
+                return Err(wrong(text, "duplicate kind"));
             }
             all.push(GenericResource {
                 kind: kind.to_owned(),
@@ -59,15 +59,15 @@ pub fn declared(texts: &[String]) -> Result<Vec<GenericResource>> {
         {
             return Err(wrong(
                 text,
-                "a name has no comma and no blank, and is not empty",
+                "name must not be empty or contain commas or spaces",
             ));
         }
         match known {
             Some(known) if known.names.is_empty() => {
-                return Err(wrong(text, "the kind has a number already"));
+                return Err(wrong(text, "kind already has a count"));
             }
             Some(known) if known.names.iter().any(|n| n == value) => {
-                return Err(wrong(text, "the name was given before"));
+                return Err(wrong(text, "duplicate name"));
             }
             Some(known) => known.names.push(value.to_owned()),
             None => all.push(GenericResource {
@@ -119,16 +119,16 @@ mod tests {
     #[test]
     fn what_cannot_be_meant_is_named() {
         for (texts, why) in [
-            (&["GPU"][..], "no ="),
-            (&["=1"], "a kind"),
-            (&["G U=1"], "a kind"),
+            (&["GPU"][..], "expected KIND=VALUE"),
+            (&["=1"], "kind must be"),
+            (&["G U=1"], "kind must be"),
             (&["SSD=-1"], "between"),
-            (&["SSD=1", "SSD=2"], "named before"),
-            (&["SSD=1", "SSD=a"], "a number already"),
-            (&["GPU=a", "GPU=1"], "named before"),
-            (&["GPU=a", "GPU=a"], "given before"),
-            (&["GPU=a,b"], "no comma"),
-            (&["GPU="], "not empty"),
+            (&["SSD=1", "SSD=2"], "duplicate kind"),
+            (&["SSD=1", "SSD=a"], "already has a count"),
+            (&["GPU=a", "GPU=1"], "duplicate kind"),
+            (&["GPU=a", "GPU=a"], "duplicate name"),
+            (&["GPU=a,b"], "commas"),
+            (&["GPU="], "not be empty"),
         ] {
             let error = read(texts).unwrap_err();
             assert_eq!(error.field, "generic-resource");

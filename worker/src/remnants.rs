@@ -28,14 +28,14 @@ pub async fn clear(client: Arc<Client>, owner: Owner) {
             Ok(count) => {
                 tracing::info!(
                     count,
-                    "removed stopped containers of this host's earlier node"
+                    "removed stopped containers left by this host's previous node"
                 );
                 INTERVAL
             }
             Err(error) => {
                 tracing::debug!(
                     %error,
-                    "cannot remove containers of this host's earlier node yet; trying again"
+                    "cannot remove containers left by this host's previous node yet; retrying"
                 );
                 RETRY
             }

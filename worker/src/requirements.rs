@@ -31,7 +31,7 @@ pub async fn check_host(engine_socket: String) {
 pub(crate) fn rootless(client: &Client) -> String {
     format!(
         "the {} is rootless, so the swarm's networks and published ports cannot reach its \
-         containers: give --engine the socket of one that runs as root",
+         containers: set --engine to the socket of an engine that runs as root",
         client.name()
     )
 }
@@ -49,8 +49,8 @@ fn outdated(printed: &str) -> Option<String> {
     let (major, minor) = NFT_MIN;
     (found < NFT_MIN).then(|| {
         format!(
-            "this host has nft version {version}, and the swarm's networks and published ports need \
-             {major}.{minor} or newer: upgrade the package nftables"
+            "this host has nft version {version}, but the swarm's networks and published ports \
+             need {major}.{minor} or newer: upgrade the nftables package"
         )
     })
 }

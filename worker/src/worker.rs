@@ -175,9 +175,9 @@ impl Worker {
                     "cannot use the worker's folder {}: {error}",
                     config.data_dir.display()
                 ))
-                .hint("name a folder that the daemon may write, or free some space"));
+                .hint("specify a folder that the daemon can write to, or free some space"));
             }
-            Err(error) => return Err(Error::internal(format!("reading the worker: {error}"))),
+            Err(error) => return Err(Error::internal(format!("failed to load the worker's state: {error}"))),
         };
         let store = Arc::new(store);
         let journal = Arc::new(journal);
@@ -388,12 +388,12 @@ impl Worker {
         self.conversation.shutdown().await;
         self.others.shutdown().await;
         if left != Ok(true) {
-            let mut why = format!("{tasks} containers are left after {deadline:?}");
+            let mut why = format!("{tasks} containers remain after {deadline:?}");
             if !engine_error.is_empty() {
                 why = format!("{why}: {engine_error}");
             }
             return Err(Error::new(Code::Timeout, why)
-                .hint("docker ps --all --filter label=io.skep.cluster lists them"));
+                .hint("list them with docker ps --all --filter label=io.skep.cluster"));
         }
         if let Some(bridges) = &self.bridges {
             network::leave(bridges, &self.folder).await;

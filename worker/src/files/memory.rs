@@ -170,7 +170,7 @@ impl Memory {
         } else {
             Err(io::Error::new(
                 ErrorKind::InvalidInput,
-                format!("\"{task_id}\" is no task id"),
+                format!("invalid task id \"{task_id}\""),
             ))
         }
     }

@@ -97,7 +97,7 @@ impl Files {
         };
         let contents = contents.map_err(|missing| {
             if complete {
-                RuntimeError::Refused(format!("{missing} does not exist any more"))
+                RuntimeError::Refused(format!("{missing} no longer exists"))
             } else {
                 RuntimeError::Unavailable(format!("waiting for a manager to send {missing}"))
             }
@@ -143,7 +143,7 @@ impl Files {
     ) -> Result<String> {
         let unusable = |error: std::io::Error| {
             RuntimeError::Refused(format!(
-                "secrets and configs cannot be kept in memory at {}: {error}",
+                "cannot store secrets and configs in memory at {}: {error}",
                 self.memory.folder().display()
             ))
         };

@@ -130,7 +130,7 @@ fn what_is_not_sent_yet_is_waited_for_and_what_is_gone_is_refused() {
         panic!("placed without contents");
     };
     assert!(
-        why.contains("config site") && why.contains("does not exist"),
+        why.contains("config site") && why.contains("no longer exists"),
         "{why}"
     );
 }

@@ -41,7 +41,7 @@ fn failed<'a>(what: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Error + 'a
     move |e| {
         let error = Error::internal(format!("cannot {what} {}: {e}", path.display()));
         match e.kind() {
-            io::ErrorKind::StorageFull => error.hint("the disk is full: make room"),
+            io::ErrorKind::StorageFull => error.hint("the disk is full: free some space"),
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
                 error.hint("the daemon must be able to write to its data directory")
             }
@@ -59,7 +59,7 @@ impl CertificateFiles {
     /// Returns credentials for TLS connections.
     pub fn credentials(&self) -> Result<Credentials> {
         Credentials::from_pem(&self.cert_pem, &self.key_pem, &self.root_pem)
-            .map_err(|e| Error::internal(format!("this node's certificate cannot be used: {e}")))
+            .map_err(|e| Error::internal(format!("cannot use this node's certificate: {e}")))
     }
 
     /// Saves all files. After a crash at any moment, either the old or the new certificate is on
@@ -114,7 +114,7 @@ impl CertificateFiles {
         })?;
         let (key_pem, cert_pem) = split(&both).ok_or_else(|| {
             Error::internal(format!(
-                "{} does not hold a private key and its certificate",
+                "{} does not contain a private key and its certificate",
                 key.display()
             ))
             .hint("restore it, or move the certificates away and join again")
@@ -184,10 +184,10 @@ fn narrow(path: &Path, mode: u32) -> Result<()> {
     tracing::warn!(
         path = %path.display(),
         mode = format!("{now:o}"),
-        "other users had access to this file: corrected its mode"
+        "file was accessible to other users: fixed its permissions"
     );
     fs::set_permissions(path, Permissions::from_mode(now & mode))
-        .map_err(failed("set the mode of", path))
+        .map_err(failed("set permissions on", path))
 }
 
 /// Replaces a file atomically: it has all of the old or all of the new content, even after a power

@@ -50,7 +50,7 @@ pub async fn join(
     deadline: Instant,
 ) -> Result<Joined> {
     if remote_addrs.is_empty() {
-        return Err(Error::invalid("remote_addrs", "names no manager")
+        return Err(Error::invalid("remote_addrs", "must include a manager address")
             .hint("skep swarm join --token TOKEN HOST:2377, with the address of any manager"));
     }
     let checked = JoinToken::parse(token)?;
@@ -177,16 +177,16 @@ async fn fetch_root(
             format!("remote CA does not match fingerprint. Expected: {digest}, got: {got}"),
         )
         .hint(
-            "the address is of another swarm, or the token is from before the root was exchanged: \
-             on a manager, skep swarm join-token worker (or manager) prints the right command; \
-             if that is the token you have, somebody else answers at this address",
+            "the address belongs to another swarm, or the token predates a root CA rotation: on a \
+             manager, skep swarm join-token worker (or manager) prints the right command; if that \
+             is the token you have, another server is responding at this address",
         ));
     }
     Ok(root_pem)
 }
 
 fn no_answer() -> Error {
-    Error::new(Code::Timeout, "connected, but no answer came in time")
+    Error::new(Code::Timeout, "connected, but timed out waiting for a response")
 }
 
 fn joined(key: &KeyRequest, response: IssueResponse) -> Result<Joined> {
@@ -231,13 +231,13 @@ fn failure(places: Vec<Place>) -> Error {
     .hint(failures.first().map_or(REACH, |error| error.hint.as_str()))
 }
 
-const REACH: &str = "give the address of a manager that runs, and check that its port (2377/tcp) \
-     is open to this host";
+const REACH: &str = "use the address of a running manager, and check that its port (2377/tcp) is reachable from \
+     this host";
 
 fn hint(error: &Error) -> &'static str {
     let about = |what: &str| error.message.contains(what);
     if about("not valid yet") || about("certificate expired") {
-        "the clocks of this host and of the manager differ by more than an hour, or the manager's \
+        "this host's clock differs from the manager's by more than an hour, or the manager's \
          certificate has expired: compare `date` on both"
     } else {
         REACH

@@ -285,8 +285,7 @@ impl Work {
         if !is_news {
             tracing::debug!(%error, "cannot renew this node's certificate yet");
         } else if self.has_expired() {
-            tracing::error!(%error, hint = error.hint, "this node's certificate has expired and is \
-                not renewed yet; trying again");
+            tracing::error!(%error, hint = error.hint, "this node's certificate has expired and has not been renewed yet; retrying");
         } else {
             tracing::warn!(%error, "cannot renew this node's certificate yet");
         }
@@ -297,7 +296,7 @@ impl Work {
     /// counts as valid, because this host's clock may be far ahead.
     async fn renew(&mut self, asked_for: Duration, is_new: bool) -> Result<Renewed> {
         let has_expired = !is_new && self.has_expired();
-        let mut failed = Error::unavailable("no manager is known to ask");
+        let mut failed = Error::unavailable("no known manager to request a certificate from");
         for addr in self.managers.in_order(is_new || has_expired) {
             let key = KeyRequest::generate()?;
             match self.ask(&addr, &key, has_expired).await {
@@ -321,8 +320,8 @@ impl Work {
             if let Some(response) = (self.own)(&key.csr_pem, asked_for) {
                 let role = self.take(&key, &response?)?;
                 tracing::warn!(
-                    "this manager's certificate had expired, and no other manager answered: it has \
-                     issued one to itself, until the swarm has a leader"
+                    "this manager's certificate expired and no other manager responded: using a \
+                     self-issued one until the swarm has a leader"
                 );
                 return Ok(Renewed {
                     role,
@@ -337,7 +336,7 @@ impl Work {
     async fn ask(&self, addr: &str, key: &KeyRequest, has_expired: bool) -> Result<IssueResponse> {
         let options = DialOptions::default();
         let csr_pem = key.csr_pem.clone();
-        let late = |_| Error::new(Code::Timeout, "no answer in time");
+        let late = |_| Error::new(Code::Timeout, "request timed out");
         let response = if has_expired {
             // The certificate opens no connection any more, so its key signs the request.
             let signature = self.credentials.sign_renewal(&csr_pem);
@@ -372,7 +371,7 @@ impl Work {
         let saved = self.keeper.save(&files);
         self.credentials
             .replace(&files.cert_pem, &files.key_pem, &files.root_pem)
-            .map_err(|e| Error::internal(format!("the new certificate cannot be used: {e}")))?;
+            .map_err(|e| Error::internal(format!("cannot use the new certificate: {e}")))?;
         let role = response.role();
         tracing::info!(?role, "renewed this node's certificate");
         self.role.send_if_modified(|now| {

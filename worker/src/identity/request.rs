@@ -15,7 +15,7 @@ pub(super) struct KeyRequest {
 
 impl KeyRequest {
     pub fn generate() -> Result<Self> {
-        let failed = |e: rcgen::Error| Error::internal(format!("cannot make a private key: {e}"));
+        let failed = |e: rcgen::Error| Error::internal(format!("failed to generate a private key: {e}"));
         let key = KeyPair::generate().map_err(failed)?;
         // Managers ignore the subject, and assign the identity themselves.
         let csr = CertificateParams::default()
@@ -38,7 +38,7 @@ impl KeyRequest {
         let peer = files.credentials()?.peer();
         if peer.node_id != response.node_id || peer.cluster_id != response.cluster_id {
             return Err(Error::internal(
-                "the manager sent a certificate for another node than it says",
+                "the manager sent a certificate that does not match the node in its response",
             ));
         }
         Ok(files)

@@ -32,12 +32,12 @@ pub fn unwrap(block: Vec<u8>, wraps: &[Key], path: &Path) -> Result<(Vec<u8>, Op
     };
     let unreadable = |why: &str| {
         Error::precondition(format!(
-            "the private key in {} cannot be read: {why}",
+            "cannot read the private key in {}: {why}",
             path.display()
         ))
         .hint(
-            "bring the certificates folder back from one backup; without one: skep swarm leave \
-             --force, then join again",
+            "restore the whole certificates folder from a single backup; if you have none, run \
+             skep swarm leave --force, then join again",
         )
     };
     let sealed = STANDARD
@@ -46,5 +46,5 @@ pub fn unwrap(block: Vec<u8>, wraps: &[Key], path: &Path) -> Result<(Vec<u8>, Op
     wraps
         .iter()
         .find_map(|wrap| Some((wrap.open(PLACE, &sealed)?, Some(wrap.clone()))))
-        .ok_or_else(|| unreadable("it is locked, and not with a key of this manager, or damaged"))
+        .ok_or_else(|| unreadable("it is damaged, or locked with a key that this manager does not have"))
 }

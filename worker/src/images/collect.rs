@@ -105,7 +105,7 @@ impl Collector {
                     tracing::debug!(
                         image = %id,
                         %error,
-                        "cannot remove an unused image yet; trying again"
+                        "cannot remove an unused image yet; retrying"
                     )
                 }
             }

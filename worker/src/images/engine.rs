@@ -38,7 +38,7 @@ const LOOKED_AT_MAX: usize = 256;
 pub async fn inspect(client: &Client, reference: &str) -> Result<Option<ImageInspect>> {
     if !is_reference(reference) {
         let text: String = reference.chars().take(100).collect();
-        let why = format!("{text:?} is no name of an image");
+        let why = format!("invalid image name {text:?}");
         return Err(RuntimeError::Refused(why));
     }
     let answer = client
@@ -181,7 +181,7 @@ pub async fn export(client: &Client, ids: [Digest; 2], spool: Arc<Spool>) -> Res
             Ok(None) => break,
             Ok(Some(Ok(chunk))) => Ok(chunk),
             Ok(Some(Err(error))) => Err(io::Error::other(client.error(error).to_string())),
-            Err(_) => Err(io::Error::other("the engine exports no images")),
+            Err(_) => Err(io::Error::other("timed out waiting for the engine to export the image")),
         };
         let failed = chunk.is_err();
         if chunks.send(chunk).await.is_err() || failed {
@@ -193,11 +193,11 @@ pub async fn export(client: &Client, ids: [Digest; 2], spool: Arc<Spool>) -> Res
         .await
         .map_err(io::Error::other)
         .and_then(|split| split)
-        .map_err(|e| RuntimeError::Refused(format!("image {id} cannot be exported: {e}")))?;
+        .map_err(|e| RuntimeError::Refused(format!("failed to export image {id}: {e}")))?;
     match missing.first() {
         None => Ok(()),
         Some(part) => Err(RuntimeError::Refused(format!(
-            "image {id} cannot be handed out: what the {} gives does not have {part} in it",
+            "cannot serve image {id}: the export from the {} is missing {part}",
             client.name()
         ))),
     }
@@ -316,7 +316,7 @@ pub async fn load(client: &Client, id: &Digest, archive: Archive) -> Result<Dige
         loop {
             match answer.next().await {
                 None => {
-                    let what = format!("the {} did not take image {id}: {said}", client.name());
+                    let what = format!("the {} failed to load image {id}: {said}", client.name());
                     return loaded(&said).ok_or(RuntimeError::Refused(what));
                 }
                 Some(Ok(info)) => said.extend(info.stream),
@@ -328,10 +328,10 @@ pub async fn load(client: &Client, id: &Digest, archive: Archive) -> Result<Dige
     taken.unwrap_or_else(|error| {
         Err(match error.kind() {
             io::ErrorKind::TimedOut => {
-                RuntimeError::Unavailable(format!("the {} does not take image {id}", client.name()))
+                RuntimeError::Unavailable(format!("the {} timed out loading image {id}", client.name()))
             }
             _ => {
-                let what = format!("image {id} was transferred incompletely: {error}");
+                let what = format!("incomplete transfer of image {id}: {error}");
                 RuntimeError::Refused(what)
             }
         })

@@ -88,7 +88,7 @@ pub async fn fetch(
                     image = %id,
                     %who,
                     %why,
-                    "a node sent an image part with a wrong digest: fetching from others"
+                    "a node sent an image part with the wrong digest: fetching from other nodes"
                 );
             }
             Err(Failure::Wrong(who, why)) => {
@@ -138,7 +138,7 @@ async fn attempt(
         return Err(RuntimeError::NoSuchImage(why).into());
     }
     let (config, layers) = (image.config.take(), std::mem::take(&mut image.layers));
-    let config = config.ok_or_else(|| refused("it has no configuration".to_owned()))?;
+    let config = config.ok_or_else(|| refused("image config is missing".to_owned()))?;
     let shared = engine::shared(&means.client, &layers).await?;
     let stored = std::mem::take(&mut image.stored);
     let sizes = std::mem::take(&mut image.sizes);
@@ -266,7 +266,7 @@ async fn whole(part: &Arc<Part>) -> io::Result<Bytes> {
     let size = part.size().await?;
     if size > CONFIG_BYTES_MAX {
         return Err(io::Error::other(format!(
-            "its configuration has {size} bytes"
+            "image config is too large ({size} bytes)"
         )));
     }
     let chunks: Vec<Bytes> = part.read(0).try_collect().await?;
@@ -339,7 +339,7 @@ impl Sources {
         most: u64,
     ) -> Result<(), Failure> {
         let broken = |error: io::Error| {
-            RuntimeError::Refused(format!("{digest} cannot be kept on this host: {error}"))
+            RuntimeError::Refused(format!("cannot store {digest} on this host: {error}"))
         };
         let mut writer = claim.open().await.map_err(broken)?;
         let mut gave: Vec<&str> = Vec::new();
@@ -384,7 +384,7 @@ impl Sources {
                 true => "no node has it".to_owned(),
                 false => reasons.join("; "),
             };
-            let why = format!("image {id} is not to be had: {why}");
+            let why = format!("image {id} is not available: {why}");
             return Err(RuntimeError::NoSuchImage(why).into());
         }
     }
@@ -396,7 +396,7 @@ async fn read(
     writer: &mut Writer,
     most: u64,
 ) -> skep_proto::Result<()> {
-    let late = |limit: Duration| Error::new(Code::Timeout, format!("nothing came for {limit:?}"));
+    let late = |limit: Duration| Error::new(Code::Timeout, format!("no data received for {limit:?}"));
     let request = ReadPartRequest {
         image_id: id.to_string(),
         digest: digest.to_string(),
@@ -418,14 +418,14 @@ async fn read(
                 Some(size) if writer.written() == size => Ok(()),
                 // The source gave up on this host, which was slow to store it. After a timeout it is
                 // asked for the rest.
-                Some(_) => Err(Error::new(Code::Timeout, "it ended too early")),
-                None => Err(Error::unavailable("it ended too early")),
+                Some(_) => Err(Error::new(Code::Timeout, "transfer ended early")),
+                None => Err(Error::unavailable("transfer ended early")),
             };
         };
         let told = |error: io::Error| Error::unavailable(error.to_string());
         if chunk.size > 0 && size.is_none() {
             if chunk.size > most {
-                let text = format!("it has {} bytes there; {most} are expected", chunk.size);
+                let text = format!("the source reports {} bytes, expected at most {most}", chunk.size);
                 return Err(Error::precondition(text));
             }
             size = Some(chunk.size);
@@ -435,7 +435,7 @@ async fn read(
             patience = EXPORT_MAX;
         }
         if !chunk.data.is_empty() && size.is_none() {
-            return Err(Error::precondition("its size is missing"));
+            return Err(Error::precondition("the source did not report a size"));
         }
         if !chunk.data.is_empty() {
             writer.write(chunk.data).await.map_err(told)?;

@@ -99,7 +99,7 @@ impl Drop for Landing {
         self.sender.send_if_modified(|progress| {
             let open = progress.end.is_none();
             if open {
-                let why = "the work on the image was interrupted".to_owned();
+                let why = "the image operation was interrupted".to_owned();
                 progress.end = Some(Err(RuntimeError::Unavailable(why)));
             }
             open
@@ -119,7 +119,7 @@ pub async fn follow(
         }
         tell(&now);
         if flight.changed().await.is_err() {
-            let why = "the work on the image was interrupted".to_owned();
+            let why = "the image operation was interrupted".to_owned();
             return Err(RuntimeError::Unavailable(why));
         }
     }

@@ -147,7 +147,7 @@ impl Ids {
         }
         let text = serde_json::to_vec(&*book).unwrap_or_default();
         if let Err(error) = std::fs::write(&self.file, text) {
-            tracing::warn!(%error, "cannot save the table of image ids");
+            tracing::warn!(%error, "cannot save the image id table");
         }
     }
 }

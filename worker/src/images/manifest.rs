@@ -83,16 +83,16 @@ impl Description {
         machine: &str,
     ) -> Result<Option<Digest>, String> {
         if self.manifests.len() >= DOCUMENTS_MAX {
-            return Err("its manifests refer to each other".to_owned());
+            return Err("its manifests form a cycle".to_owned());
         }
         let read: Document = serde_json::from_slice(&data)
-            .map_err(|e| format!("its description {digest} cannot be read: {e}"))?;
-        let unnamed = || format!("{digest} names a part without a sha256 digest");
+            .map_err(|e| format!("cannot parse manifest or config {digest}: {e}"))?;
+        let unnamed = || format!("{digest} references a part without a sha256 digest");
         if let Some(rootfs) = read.rootfs {
             let layers = rootfs.diff_ids.iter().map(|layer| Digest::parse(layer));
             self.layers = layers.collect::<Option<_>>().ok_or_else(unnamed)?;
             if !self.manifests.is_empty() && self.layers.len() != self.stored.len() {
-                return Err("its manifest and its configuration name different layers".to_owned());
+                return Err("its manifest and config list different layers".to_owned());
             }
             self.config = Some((digest, data));
             self.architecture = read.architecture;

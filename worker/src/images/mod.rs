@@ -140,7 +140,7 @@ impl Images {
     /// leader has listed as removed.
     fn refuse(&self, peer: &Peer) -> skep_proto::Result<()> {
         if peer.cluster_id != self.means.credentials.peer().cluster_id {
-            return Err(Error::permission("the certificate is of another swarm"));
+            return Err(Error::permission("the certificate belongs to another swarm"));
         }
         let removed = |heard: &Heard| heard.removed.borrow().contains(&peer.node_id);
         if self.heard.get().is_some_and(removed) {
@@ -373,10 +373,10 @@ async fn ask_manager<T, F: Future<Output = Result<Response<T>, Status>>>(
         match tokio::time::timeout(ASK_TIMEOUT, ask(client)).await {
             Ok(Ok(answer)) => return Some(answer.into_inner()),
             Ok(Err(error)) => {
-                tracing::debug!(%addr, %error, "cannot ask a manager which nodes have an image")
+                tracing::debug!(%addr, %error, "cannot query a manager for image sources")
             }
             Err(_) => {
-                tracing::debug!(%addr, "a manager did not answer in time which nodes have an image")
+                tracing::debug!(%addr, "timed out querying a manager for image sources")
             }
         }
     }
@@ -389,8 +389,8 @@ fn words(name: &str, progress: &Progress) -> String {
         .saturating_mul(100)
         .checked_div(progress.total_bytes);
     match percent {
-        Some(percent) => format!("getting {name} from other nodes: {percent} %"),
-        None => format!("getting {name} from other nodes"),
+        Some(percent) => format!("fetching {name} from other nodes: {percent} %"),
+        None => format!("fetching {name} from other nodes"),
     }
 }
 
@@ -400,8 +400,8 @@ pub fn bind(addr: SocketAddr) -> std::io::Result<TcpListener> {
         let free = listen(SocketAddr::new(addr.ip(), 0))?;
         tracing::warn!(
             %addr, %error, port = free.local_addr()?.port(),
-            "cannot listen for other nodes there; another port is used, which firewalls have \
-             to let through"
+            "cannot listen for other nodes on this address; using another port, which firewalls \
+             must allow"
         );
         Ok(free)
     })

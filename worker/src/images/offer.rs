@@ -37,7 +37,7 @@ impl Images {
         {
             spool
                 .put(digest, &document)
-                .map_err(|e| Error::unavailable(format!("{digest} cannot be written: {e}")))?;
+                .map_err(|e| Error::unavailable(format!("cannot write {digest}: {e}")))?;
         }
         if let Some(part) = spool.part_of(&all, digest).filter(|part| part.is_whole()) {
             return Ok(Offer::Ready(part));
@@ -120,6 +120,6 @@ impl Images {
 fn arriving(id: &Digest) -> Error {
     Error::new(
         Code::Exhausted,
-        format!("image {id} is still arriving here"),
+        format!("this node is still downloading image {id}"),
     )
 }

@@ -81,7 +81,7 @@ impl Images {
                 Ok(())
             }
             None => Err(Error::permission(format!(
-                "no manager has named image {id} for node {reader}"
+                "no manager has authorised node {reader} to read image {id}"
             ))),
         }
     }

@@ -61,7 +61,7 @@ pub async fn resolve(
         }
     };
     let Some(digest) = found.descriptor.digest.clone() else {
-        "it named no digest".clone_into(&mut resolved.registry_error);
+        "the response contained no digest".clone_into(&mut resolved.registry_error);
         return Ok(resolved);
     };
     let pinned = format!("{reference}@{digest}");
@@ -145,7 +145,7 @@ async fn ask(
     match tokio::time::timeout(limit, asked).await {
         Ok(answer) => answer.map_err(|error| client.error(error)),
         Err(_) => Err(RuntimeError::Unavailable(format!(
-            "the registry of {reference} did not answer within {} s",
+            "the registry for {reference} did not respond within {} s",
             limit.as_secs()
         ))),
     }

@@ -67,7 +67,7 @@ pub async fn serve(images: Arc<Images>, peers: &Peers, listener: TcpListener) {
         .serve_with_incoming(incoming)
         .await;
     if let Err(error) = served {
-        tracing::error!(%error, "the service for other nodes failed");
+        tracing::error!(%error, "the peer server failed");
     }
 }
 
@@ -91,14 +91,14 @@ impl Service {
             return Ok(());
         }
         Err(Error::permission(format!(
-            "node {node_id} is none of the managers that the leader names"
+            "node {node_id} is not in the leader's list of managers"
         )))
     }
 }
 
 fn digest(field: &str, text: &str) -> Result<Digest> {
     Digest::parse(text)
-        .ok_or_else(|| Error::invalid(field, format!("{text:?} is no sha256 digest")))
+        .ok_or_else(|| Error::invalid(field, format!("{text:?} is not a sha256 digest")))
 }
 
 fn status(error: RuntimeError) -> Status {
@@ -118,7 +118,7 @@ impl ImagePeer for Service {
         let place = self.reads.clone().try_acquire_owned().map_err(|_| {
             Error::new(
                 skep_proto::Code::Exhausted,
-                format!("this node sends {READS_MAX} parts of images already"),
+                format!("this node is already sending {READS_MAX} image parts"),
             )
         })?;
         let (chunks, answer) = queue(WAITING_MAX, PAUSE_MAX);

@@ -110,7 +110,7 @@ impl Part {
 }
 
 fn gone() -> io::Error {
-    io::Error::other("the part is gone")
+    io::Error::other("the image part no longer exists")
 }
 
 fn len(data: &[u8]) -> u64 {
@@ -313,7 +313,7 @@ impl Drop for Claim {
         let gave_up = self.part.state.send_if_modified(|state| {
             let open = state.end.is_none();
             if open {
-                state.end = Some(Err("it was given up half way".to_owned()));
+                state.end = Some(Err("the transfer was aborted".to_owned()));
             }
             open
         });
@@ -412,14 +412,14 @@ impl Writer {
     pub fn expect(&self, size: u64) -> io::Result<()> {
         let room = self.claim.part.path.parent().map(room).transpose()?;
         if size.saturating_sub(self.written) > room.unwrap_or(u64::MAX) {
-            let text = format!("it has {size} bytes, and the disk has no room for them");
+            let text = format!("not enough disk space for {size} bytes");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }
         let known = self.claim.part.state.borrow().size;
         if known.is_some_and(|known| known != size) || self.written > size {
             // The next transfer of the blob starts from the beginning.
             self.claim.discard();
-            return Err(io::Error::other("it has another size than before"));
+            return Err(io::Error::other("size differs from the previous transfer"));
         }
         let state = &self.claim.part.state;
         state.send_if_modified(|state| state.size.replace(size).is_none());
@@ -431,7 +431,7 @@ impl Writer {
         let size = self.claim.part.state.borrow().size.unwrap_or(u64::MAX);
         self.written += len(&data);
         if self.written > size {
-            return Err(io::Error::other("it has more than it should"));
+            return Err(io::Error::other("received more data than expected"));
         }
         // An error means that the thread has ended; `finish` returns the reason.
         let _ = self.chunks.send(data).await;
@@ -452,7 +452,7 @@ impl Writer {
             Ok(())
         } else {
             claim.discard();
-            Err(format!("it should be {} and is {found}", claim.digest))
+            Err(format!("expected digest {}, got {found}", claim.digest))
         };
         claim
             .part

@@ -78,7 +78,7 @@ impl Publishers {
             tokio::spawn(publish::refuse(
                 publish::client(addr, &self.credentials),
                 subscription.id,
-                format!("this host serves {SUBSCRIPTIONS_MAX} log streams already; end some"),
+                format!("this host is already serving {SUBSCRIPTIONS_MAX} log streams; close some"),
             ));
             return;
         }

@@ -72,7 +72,7 @@ pub async fn publish<R: Runtime>(
     tokio::select! {
         answer = &mut call => {
             if let Err(status) = answer {
-                tracing::debug!(%id, %status, "a log stream was ended by the manager");
+                tracing::debug!(%id, %status, "the manager closed a log stream");
             }
             return;
         }
@@ -258,7 +258,7 @@ async fn next<R: Runtime>(
     }
     let silence = quiet.saturating_mul(QUIETS_MAX);
     Err(RuntimeError::Unavailable(format!(
-        "the {} has sent nothing of its log for {silence:?}",
+        "the {} has sent no log data for {silence:?}",
         runtime.name()
     )))
 }
@@ -356,8 +356,8 @@ mod tests {
             },
         );
         for (behaviour, why) in [
-            (lives, "has sent nothing of its log"),
-            (hangs, "does not answer"),
+            (lives, "has sent no log data"),
+            (hangs, "is not responding"),
         ] {
             let runtime = Simulated::new(behaviour);
             let read = async { next(&runtime, &mut silent(), moment).await };

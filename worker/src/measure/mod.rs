@@ -163,7 +163,7 @@ pub async fn run<R: Runtime>(
                 });
                 let Ok((again, reading)) = read.await else {
                     return tracing::error!(
-                        "the measurement of this host's load failed; restart skep to resume it"
+                        "load measurement failed on this host; restart skep to resume it"
                     );
                 };
                 kernel = again;

@@ -252,7 +252,7 @@ impl Traffic {
         if !self.is_accounting {
             self.is_accounting = true;
             if let Err(error) = account() {
-                tracing::debug!(%error, "cannot enable byte counters of connection tracking");
+                tracing::debug!(%error, "cannot enable conntrack byte counters");
             }
         }
         if self.rest_until.is_none_or(|until| until <= start) {

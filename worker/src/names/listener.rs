@@ -37,7 +37,7 @@ const TCP: &str = "TCP";
 
 /// Answers DNS queries on one address of one network until it is dropped.
 #[derive(Debug)]
-pub struct Listener(#[expect(dead_code, reason = "its end is theirs")] JoinSet<()>);
+pub struct Listener(#[expect(dead_code, reason = "held so that dropping it aborts the tasks")] JoinSet<()>);
 
 /// Answers the queries that arrive at a socket.
 pub trait Resolver: Send + Sync + 'static {
@@ -300,11 +300,11 @@ fn say(
             return faults.remove(&at).is_some();
         };
         let (addr, protocol) = at;
-        let words = format!("names cannot be answered on {addr} by {protocol}: {error}");
+        let words = format!("cannot serve DNS on {addr} over {protocol}: {error}");
         if faults.get(&at) == Some(&words) {
             return false;
         }
-        tracing::warn!("{words}; does another DNS server take every address of this host?");
+        tracing::warn!("{words}; is another DNS server listening on all of this host's addresses?");
         faults.insert(at, words);
         true
     });

@@ -87,7 +87,7 @@ impl Containers {
     /// Reports a container that may need a relay.
     pub fn announce(&self, arrival: Arrival) {
         if let Err(error) = self.arrive.try_send(arrival) {
-            tracing::warn!(%error, "cannot check the DNS of a container");
+            tracing::warn!(%error, "cannot check a container's DNS");
         }
     }
 
@@ -217,7 +217,7 @@ async fn repair(
     namespace.redirect_dns().await?;
     let why = match probe(namespace).await {
         Ok(Probed::Answered) => return Ok(()),
-        Ok(_) => "another server answers".to_owned(),
+        Ok(_) => "another server responded".to_owned(),
         Err(error) => error.to_string(),
     };
     Err(io::Error::other(format!(
@@ -274,7 +274,7 @@ async fn probe(namespace: &Namespace) -> io::Result<Probed> {
     let socket = udp_socket(namespace, (Ipv4Addr::LOCALHOST.into(), 0)).await?;
     let answer = exchange_udp(&socket, ENGINE_RESOLVER, &query);
     let answer = timeout(super::listener::INTRODUCTION_TIMEOUT * 2, answer).await;
-    let answer = answer.map_err(|_| io::Error::other("no answer"))??;
+    let answer = answer.map_err(|_| io::Error::other("no response"))??;
     let answer = Packet::parse(&answer).map_err(io::Error::other)?;
     Ok(match (answer.rcode(), answer.answers.is_empty()) {
         (RCODE::NoError, false) => Probed::Answered,

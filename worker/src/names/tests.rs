@@ -404,7 +404,7 @@ async fn an_address_that_is_taken_is_said_and_tried_again() {
     let said = said.await.unwrap().unwrap().clone();
     let words = said.values().next().unwrap();
     assert!(
-        words.starts_with(&format!("names cannot be answered on {taken} by TCP")),
+        words.starts_with(&format!("cannot serve DNS on {taken} over TCP")),
         "{words}"
     );
     drop(other);

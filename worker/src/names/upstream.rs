@@ -78,7 +78,7 @@ impl Upstream {
                 match answer {
                     Ok(answer) if is_of_use(&answer) => return Some(answer),
                     Ok(answer) => useless = Some(answer),
-                    Err(error) => tracing::debug!(%error, "a resolver of this host failed"),
+                    Err(error) => tracing::debug!(%error, "upstream DNS query failed"),
                 }
             }
             useless
@@ -177,7 +177,7 @@ pub async fn read_message(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
 /// Writes a DNS message over TCP: a 2-byte length, then the message.
 pub async fn write_message(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<()> {
     let length = u16::try_from(message.len())
-        .map_err(|_| std::io::Error::other("a message by TCP has no more than 65535 bytes"))?;
+        .map_err(|_| std::io::Error::other("a DNS message over TCP must not exceed 65535 bytes"))?;
     // Length and message are written together, because some clients refuse a length alone.
     let whole = [&length.to_be_bytes(), message].concat();
     stream.write_all(&whole).await

@@ -81,7 +81,7 @@ fn one_by_one(host: &Host, revision: &mut u64) -> Vec<f64> {
 }
 
 #[test]
-#[ignore = "measures: benches/network/run prints what it says"]
+#[ignore = "benchmark: run it with benches/network/run"]
 fn of_large_tables() {
     let wire = Space::new();
     wire.ip("link add wire type bridge");

@@ -206,7 +206,7 @@ impl Networks {
             _ => (None, 0),
         };
         let network =
-            network.ok_or_else(|| format!("no manager has told of network {network_id} yet"))?;
+            network.ok_or_else(|| format!("network {network_id} has not been received from a manager yet"))?;
         let mut report = self.report();
         let done = report.wait_for(|report| report.revision >= revision);
         if let Ok(Ok(_)) = tokio::time::timeout(READY_TIMEOUT, done).await {

@@ -101,7 +101,7 @@ async fn listen(addr: IpAddr, shared: Arc<Shared>) {
             Err(error) => {
                 tracing::warn!(
                     %error, port = ANNOUNCER_PORT,
-                    "published ports with the PROXY protocol are not served"
+                    "cannot serve published ports that use the PROXY protocol"
                 );
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -123,7 +123,7 @@ async fn listen(addr: IpAddr, shared: Arc<Shared>) {
                         pass_on(client, from, asked, &shared).await
                     };
                     if let Err(error) = ended.await {
-                        tracing::debug!(%error, %from, "a connection has ended");
+                        tracing::debug!(%error, %from, "proxied connection failed");
                     }
                 });
             }

@@ -44,8 +44,8 @@ const FORGET_DELAY: Duration = Duration::from_millis(500);
 /// Maximum containers with DNS faults in a report.
 const CONTAINER_FAULTS_MAX: usize = 16;
 /// Warning when stale connections remain.
-const UNFORGOTTEN: &str = "cannot delete stale tracked connections: clients that keep their port may \
-                           not reach services that have changed";
+const UNFORGOTTEN: &str = "cannot delete stale tracked connections: clients that reuse their source port may not reach \
+     services that have changed";
 
 /// Reconciles networks until the Tokio task is aborted. The kernel's state stays.
 pub async fn follow(networks: Arc<Networks>, bridges: Arc<Bridges>) {
@@ -76,7 +76,7 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
     };
     let mut tables = networks.tables();
     let mut notices = Notices::open()
-        .inspect_err(|error| tracing::warn!(%error, "no kernel change notifications; polling"))
+        .inspect_err(|error| tracing::warn!(%error, "kernel change notifications are unavailable; polling instead"))
         .ok();
     let (mut looked_at, mut look_at) = (Instant::now(), Instant::now());
     let mut unheard = networks.unheard.subscribe();
@@ -240,8 +240,8 @@ impl Keeper {
             if let Err(error) = changed {
                 tracing::debug!(
                     %error,
-                    "the kernel's network configuration differs from the expected one: comparing \
-                     all of it"
+                    "the kernel's network configuration is not as expected: running a full \
+                     comparison"
                 );
             } else {
                 self.stale.gone.extend(&old.tasks() - &new.tasks());
@@ -252,7 +252,7 @@ impl Keeper {
         self.faults.extend(self.networks.unsealed(now));
         self.faults.extend(hold::log::fault());
         if !is_done && let Err(error) = self.repair(now).await {
-            tracing::warn!(%error, "cannot apply the network configuration; trying again");
+            tracing::warn!(%error, "cannot apply the network configuration; retrying");
             self.faults.insert(0, error);
             self.applied = Tables::default();
         } else {
@@ -332,7 +332,7 @@ impl Keeper {
             self.repaired += changes;
             tracing::warn!(
                 changes,
-                "restored network configuration that something else had changed"
+                "restored network configuration that was changed outside Skep"
             );
         }
         self.is_untidy = false;

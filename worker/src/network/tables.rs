@@ -79,12 +79,12 @@ impl Tables {
         }
         for (what, has, max) in [
             ("networks", next.networks.len(), NETWORKS_MAX),
-            ("tasks on networks", next.endpoints, ENDPOINTS_MAX),
+            ("network endpoints", next.endpoints, ENDPOINTS_MAX),
             ("hosts", next.peers.len(), PEERS_MAX),
         ] {
             if has > max {
                 return Err(format!(
-                    "the managers sent {has} {what}, and the limit of a host is {max}"
+                    "the managers sent {has} {what}, but the limit per host is {max}"
                 ));
             }
         }
@@ -122,7 +122,7 @@ impl Tables {
         let key = service
             .key
             .clone()
-            .ok_or_else(|| format!("it named no network for the tasks of service {name}"))?;
+            .ok_or_else(|| format!("no network specified for the tasks of service {name}"))?;
         let key = pair(key);
         let before = self.remove(&key);
         let mut tasks = match (service.partial, before) {
@@ -362,7 +362,7 @@ mod tests {
         assert!(
             error
                 .unwrap_err()
-                .contains("the limit of a host is 1048576")
+                .contains("the limit per host is 1048576")
         );
         assert!(!watch.has_changed().unwrap());
         assert_eq!(*watch.borrow(), before);

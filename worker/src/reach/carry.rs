@@ -39,7 +39,7 @@ pub async fn carry(
     }
     let call = client.reached(ReceiverStream::new(responses));
     let Some((called, contact)) = both(call, contact, &out).await else {
-        tracing::debug!(id, "the client left before the container was reached");
+        tracing::debug!(id, "the client disconnected before the container was reached");
         return;
     };
     let requests = match called {
@@ -48,7 +48,7 @@ pub async fn carry(
             tracing::debug!(
                 id,
                 %status,
-                "the client left before the connection to the container was ready"
+                "the client disconnected before the container connection was ready"
             );
             return;
         }

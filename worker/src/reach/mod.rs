@@ -65,10 +65,10 @@ async fn contact<R: Runtime>(
 ) -> Result<Contact, String> {
     if place.is_none() {
         return Err(format!(
-            "{REACHED_MAX} connections into containers of this host are open already; close some"
+            "this host already has {REACHED_MAX} container connections open; close some"
         ));
     }
-    let older = || "its node runs an older version that cannot do this: update it".to_owned();
+    let older = || "its node runs an older version that does not support this: upgrade it".to_owned();
     if let Some(reach) = order.reach.clone().filter(|reach| !reach.node.is_empty()) {
         let what = reach.what.ok_or_else(older)?;
         // Network checks may start from a standalone container, named by the engine's id.
@@ -80,18 +80,18 @@ async fn contact<R: Runtime>(
         }
         // Trials are frequent, and their command may have a password in it.
         if !matches!(what, What::TryBackupDestination(_)) {
-            tracing::info!(?what, "this host is reached");
+            tracing::info!(?what, "handling a volume request for this host");
         }
         let contact = runtime.volumes(what).await;
         return contact.map_err(|error| error.to_string());
     }
     let (container, state) = board
         .container(&order.task_id)
-        .ok_or("its node does not know the task any more")?;
+        .ok_or("its node no longer knows the task")?;
     if state != TaskState::Running {
         return Err(match companions::split(&order.task_id).1 {
-            "" => "the task does not run any more".to_owned(),
-            companion => format!("its container {companion} does not run"),
+            "" => "the task is no longer running".to_owned(),
+            companion => format!("its container {companion} is not running"),
         });
     }
     let Some(Reach {
@@ -100,7 +100,7 @@ async fn contact<R: Runtime>(
     else {
         return Err(older());
     };
-    tracing::info!(task_id = order.task_id, container, "a container is reached");
+    tracing::info!(task_id = order.task_id, container, "opening a connection to a container");
     let contact = runtime.reach(&container, what).await;
     contact.map_err(|error| error.to_string())
 }

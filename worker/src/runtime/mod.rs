@@ -309,7 +309,7 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Opens a stream for the host's volumes: lists or removes them, reads or writes one.
     fn volumes(&self, _what: What) -> impl Future<Output = Result<reached::Contact>> + Send {
-        let error = format!("the {} has no volumes", self.name());
+        let error = format!("the {} does not support volumes", self.name());
         std::future::ready(Err(RuntimeError::Refused(error)))
     }
 

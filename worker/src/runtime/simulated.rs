@@ -156,7 +156,7 @@ impl Simulated {
         let engine = self.lock();
         if engine.behaviour.is_down {
             return Err(RuntimeError::Unavailable(
-                "the simulated engine does not answer".into(),
+                "the simulated engine is not responding".into(),
             ));
         }
         Ok(engine)
@@ -324,7 +324,7 @@ impl Runtime for Simulated {
     async fn reach(&self, container: &str, what: What) -> Result<Contact> {
         self.view(container, |_| ())?;
         Err(RuntimeError::Refused(format!(
-            "there is nothing in a simulated container: {what:?}"
+            "a simulated container does not support {what:?}"
         )))
     }
 

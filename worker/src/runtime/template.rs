@@ -68,7 +68,8 @@ pub fn hostname(
     let cut = filled.get(..end).unwrap_or_default();
     let cut = cut.trim_end_matches(['-', '.']).to_owned();
     notes.push(format!(
-        "hostname {filled} is longer than {HOSTNAME_BYTES_MAX} characters and was cut to {cut}"
+        "hostname {filled} is longer than {HOSTNAME_BYTES_MAX} characters and was truncated to \
+         {cut}"
     ));
     Ok(cut)
 }

@@ -9,10 +9,9 @@ use super::Session;
 use crate::store::Known;
 
 /// Error of a host that was refused.
-pub(super) const DUPLICATE: &str = "another host has the same identity and holds this node's \
-    session, as after a machine was cloned, so this host runs no tasks. To make it a node of its own: \
-    skep swarm leave, then join again. To use it instead of the other host: stop the daemon there, \
-    then restart it here";
+pub(super) const DUPLICATE: &str = "another host has the same identity (a cloned machine, for example) and holds this node's \
+     session, so this host runs no tasks. To make it a separate node: skep swarm leave, then join \
+     again. To use it instead of the other host: stop the daemon there, then restart it here";
 
 /// Identity and history of this process, as leaders are told.
 #[derive(Debug)]

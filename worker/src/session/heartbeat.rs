@@ -94,12 +94,12 @@ impl Heartbeater {
                     {
                         Ok(runtime) => runtime.block_on(run),
                         Err(error) => {
-                            tracing::error!(%error, "cannot start the runtime for heartbeats")
+                            tracing::error!(%error, "cannot start the heartbeat runtime")
                         }
                     },
                 );
                 if let Err(error) = spawned {
-                    tracing::error!(%error, "cannot start the thread for heartbeats");
+                    tracing::error!(%error, "cannot start the heartbeat thread");
                 }
             }
         }
@@ -141,7 +141,7 @@ impl Heartbeater {
                 return why;
             }
             if self.lost.changed().await.is_err() {
-                return "heartbeats ended".to_owned();
+                return "heartbeats stopped".to_owned();
             }
         }
     }
@@ -267,7 +267,7 @@ async fn beat_once(
     let mut replies = match tokio::time::timeout(first, call).await {
         Ok(Ok(replies)) => replies.into_inner(),
         Ok(Err(status)) => return skep_proto::Error::from(status).to_string(),
-        Err(_) => return format!("heartbeats unanswered for {first:?}"),
+        Err(_) => return format!("no heartbeat response for {first:?}"),
     };
     patience.answered();
     let mut every = target.period;
@@ -292,7 +292,7 @@ async fn beat_once(
                         ticks = ticker(every);
                     }
                 }
-                Ok(None) => return "heartbeats ended by the manager".to_owned(),
+                Ok(None) => return "the manager closed the heartbeat stream".to_owned(),
                 Err(status) => return skep_proto::Error::from(status).to_string(),
             },
             _ = ticks.tick() => {
@@ -303,7 +303,7 @@ async fn beat_once(
                 if let Err(mpsc::error::TrySendError::Closed(_)) =
                     beats.try_send(Heartbeat { sequence: *sequence })
                 {
-                    return "heartbeats ended by the manager".to_owned();
+                    return "the manager closed the heartbeat stream".to_owned();
                 }
             }
             () = tokio::time::sleep_until(last + silent) => {
@@ -312,7 +312,7 @@ async fn beat_once(
                     continue;
                 }
                 patience.was_silent = true;
-                return format!("heartbeats unanswered for {silent:?}");
+                return format!("no heartbeat response for {silent:?}");
             }
         }
     }

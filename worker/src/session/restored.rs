@@ -35,8 +35,8 @@ pub(super) fn update(known: &mut Known, change: &Assignments, reports: &[TaskRep
     if is_new && !kept.is_empty() {
         tracing::warn!(
             tasks = ?kept,
-            "these are not in the backup that the swarm was restored from: their containers run on \
-             until they end or `docker rm --force` removes them"
+            "these tasks are not in the backup that the swarm was restored from: their containers \
+             keep running until they exit or `docker rm --force` removes them"
         );
     }
     if is_restored {

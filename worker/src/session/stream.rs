@@ -102,7 +102,7 @@ impl Session {
             asked.push(self.ask(dialer.channel(&addr), addr, wait));
         }
         if asked.is_empty() {
-            self.fail("no manager is known: join a swarm, or name one");
+            self.fail("no known managers: join a swarm, or specify a manager");
             std::future::pending::<()>().await;
         }
         loop {
@@ -120,7 +120,7 @@ impl Session {
                 }
                 Ok(opened) => Box::new(Refused {
                     error: Error::unavailable(format!(
-                        "manager {addr} leads in the outdated term {}: term {} is known",
+                        "manager {addr} is the leader of stale term {}: term {} has already begun",
                         opened.term, known.term
                     )),
                     hint: None,
@@ -133,7 +133,7 @@ impl Session {
                 %addr,
                 error = %refused.error,
                 hint = ?refused.hint,
-                "this manager accepts no session"
+                "cannot open a session with this manager"
             );
             if refused.error.code() == Code::Exists {
                 // They would count as the other host's.
@@ -218,7 +218,7 @@ impl Session {
             is_silent: false,
             error: status.into(),
         };
-        let silence = || tonic::Status::unavailable("it ended the session without a reason");
+        let silence = || tonic::Status::unavailable("the manager closed the session without a reason");
         let (up, messages) = mpsc::channel(UP_MAX);
         let description = self.description.borrow().clone();
         let sent_ns = uptime_ns();
@@ -236,7 +236,7 @@ impl Session {
             .await;
         let mut client = DispatchClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let late = |timeout: Duration| Refused {
-            error: Error::new(Code::Timeout, format!("no answer within {timeout:?}")),
+            error: Error::new(Code::Timeout, format!("no response within {timeout:?}")),
             hint: None,
             back_in: None,
             is_silent: true,
@@ -267,7 +267,7 @@ impl Session {
                 Err(refused(silence()))
             }
             _ => Err(refused(tonic::Status::internal(
-                "its first message is no welcome",
+                "expected a welcome as the manager's first message",
             ))),
         }
     }
@@ -328,7 +328,7 @@ impl Session {
                         }
                     };
                     if message.term < known.term {
-                        return format!("manager {addr} speaks of term {}, which is over", message.term);
+                        return format!("manager {addr} sent a message from stale term {}", message.term);
                     }
                     if message.term > known.term {
                         known.term = message.term;
@@ -337,7 +337,7 @@ impl Session {
                     if let Some(Down::Probe(probe)) = message.message {
                         let echo = WorkerMessage { message: Some(Up::Probe(probe)) };
                         if up.send_timeout(echo, SEND_TIMEOUT).await.is_err() {
-                            return format!("manager {addr} reads no more");
+                            return format!("manager {addr} stopped reading from the session");
                         }
                     } else if let Some(message) = message.message
                         && let Err(why) = self.told(message, &addr, known, &mut is_complete).await
@@ -347,7 +347,7 @@ impl Session {
                 }
                 permit = statuses(&self.board, &up) => {
                     let Some(permit) = permit else {
-                        return format!("manager {addr} reads no more");
+                        return format!("manager {addr} stopped reading from the session");
                     };
                     let reports = self.board.take(sequence + 1);
                     if !reports.is_empty() {
@@ -359,23 +359,23 @@ impl Session {
                 }
                 changed = self.description.changed() => {
                     if changed.is_err() {
-                        return "the worker stops".to_owned();
+                        return "the worker is stopping".to_owned();
                     }
                     let description = self.description.borrow_and_update().clone();
                     let message = WorkerMessage { message: Some(Up::Description(description)) };
                     if up.send_timeout(message, SEND_TIMEOUT).await.is_err() {
-                        return format!("manager {addr} reads no more");
+                        return format!("manager {addr} stopped reading from the session");
                     }
                 }
                 changed = report.changed() => {
                     if changed.is_err() {
-                        return "the worker stops".to_owned();
+                        return "the worker is stopping".to_owned();
                     }
                     let report = report.borrow_and_update().clone();
                     // Without network tables there is no network report.
                     let message = WorkerMessage { message: Some(Up::Network(report)) };
                     if self.networks.is_told() && up.send_timeout(message, SEND_TIMEOUT).await.is_err() {
-                        return format!("manager {addr} reads no more");
+                        return format!("manager {addr} stopped reading from the session");
                     }
                 }
                 Ok(()) = measured.changed() => {
@@ -401,7 +401,7 @@ impl Session {
                         }
                     };
                     let _ = tokio::time::timeout(SEND_TIMEOUT, heard).await;
-                    return "this host leaves the swarm".to_owned();
+                    return "this host is leaving the swarm".to_owned();
                 }
                 why = heartbeater.lost() => return format!("manager {addr}: {why}"),
             }
@@ -419,7 +419,7 @@ impl Session {
             Down::Assignments(change) => {
                 *is_complete |= change.full;
                 if !*is_complete {
-                    return Err("it sent changes before the complete assignments".into());
+                    return Err("received an incremental update before the full set of assignments".into());
                 }
                 self.claim
                     .revision
@@ -431,12 +431,12 @@ impl Session {
                     self.remember(known);
                 }
                 if !self.tasks.assign(change, known.kept.clone()).await {
-                    return Err("the worker stops".into());
+                    return Err("the worker is stopping".into());
                 }
             }
             Down::Unlisted(unlisted) => {
                 if !self.tasks.unlisted(unlisted.task_ids).await {
-                    return Err("the worker stops".into());
+                    return Err("the worker is stopping".into());
                 }
             }
             Down::StatusAck(ack) => self.board.acked(ack.sequence),
@@ -459,7 +459,7 @@ impl Session {
     fn notice(&self, notice: skep_proto::v1::Notice) {
         match notice.kind() {
             Kind::Removed => tracing::warn!(notice.why, "this node was removed from the swarm"),
-            Kind::RenewCertificate => tracing::info!("the leader asks for a new certificate"),
+            Kind::RenewCertificate => tracing::info!("the leader requested a certificate renewal"),
         }
         // If the queue is full the notice is dropped, because the next session repeats it.
         let _ = self.notices.try_send(notice);

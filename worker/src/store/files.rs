@@ -35,7 +35,7 @@ fn task_path(folder: &Path, task_id: &str) -> io::Result<PathBuf> {
     } else {
         Err(io::Error::new(
             ErrorKind::InvalidInput,
-            format!("\"{task_id}\" is no task id"),
+            format!("invalid task id \"{task_id}\""),
         ))
     }
 }
@@ -68,7 +68,7 @@ pub fn read_tasks(folder: &Path) -> io::Result<Vec<Stored>> {
             {
                 tasks.push(stored);
             }
-            Ok(_) => set_aside(folder, &path, "it is another task's"),
+            Ok(_) => set_aside(folder, &path, "the file belongs to another task"),
             Err(error) => set_aside(folder, &path, &error.to_string()),
         }
     }
@@ -125,7 +125,7 @@ pub fn destroy(folder: &Path) -> io::Result<()> {
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let bytes = fs::read(path)?;
-    let damaged = || io::Error::new(ErrorKind::InvalidData, "it is torn");
+    let damaged = || io::Error::new(ErrorKind::InvalidData, "the file is truncated or corrupt");
     let (sum, message) = bytes.split_first_chunk::<8>().ok_or_else(damaged)?;
     if u64::from_le_bytes(*sum) == checksum(message) {
         Ok(message.to_vec())
@@ -164,7 +164,7 @@ fn set_aside(folder: &Path, path: &Path, why: &str) {
     tracing::warn!(
         file = %path.display(),
         why,
-        "cannot read a stored file: moved it to the folder of damaged files"
+        "cannot read a stored file: moved it to the damaged-files folder"
     );
     let place = folder.join(DAMAGED);
     let moved = fs::create_dir_all(&place).and_then(|()| match path.file_name() {

@@ -114,8 +114,8 @@ impl Journal {
                 Ok(Err(error)) => {
                     if !std::mem::replace(&mut is_failing, true) {
                         tracing::error!(%error, path = %self.path.display(),
-                            "what is known of networks cannot be kept on disk: after a restart \
-                             of the agent names wait for a leader");
+                            "cannot save the network tables to disk: after a daemon restart, name \
+                             resolution will wait for a leader");
                     }
                     self.lock().is_whole = true;
                     tokio::time::sleep(RETRY).await;

@@ -219,9 +219,8 @@ impl Store {
             && is_new
         {
             tracing::error!(%error, folder = %self.folder.display(),
-                "the worker cannot keep its tasks on disk and goes on trying: they run, but \
-                 after a restart of the agent they wait for a leader; free some space, or make \
-                 the folder writable");
+                "cannot save tasks to disk, retrying: they keep running, but after a daemon \
+                 restart they will wait for a leader; free some space, or make the folder writable");
         }
         failed.is_none()
     }

@@ -9,7 +9,7 @@ use super::{Container, GRACE_NS_DEFAULT, Machine};
 use crate::runtime::Phase;
 
 /// Status message while a fenced container stops.
-const STOPPING: &str = "stopping: no leader answers";
+const STOPPING: &str = "stopping: no response from a leader";
 
 /// State of a container that is fenced. It stays so.
 #[derive(Debug, Clone, Copy)]
@@ -69,8 +69,8 @@ impl Machine {
     pub(super) fn fenced_end(&self) -> (TaskState, &'static str, String) {
         let after_ns = self.assignment.as_ref().map_or(0, |a| a.fence_after_ns);
         let error = format!(
-            "fenced: its node had no answer from a leader for {:?}, and stopped the task so that \
-             a replacement can use its shared volume",
+            "fenced: its node had no response from a leader for {:?}, and stopped the task so \
+             that a replacement can use its shared volume",
             Duration::from_nanos(after_ns.unsigned_abs())
         );
         (TaskState::Failed, "fenced", error)

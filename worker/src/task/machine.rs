@@ -352,10 +352,11 @@ impl Machine {
                 // Another container has the name, and must not be changed.
                 self.container = Container::Absent;
                 let error = format!(
-                    "a container named {} exists and is not this task's: remove or rename it",
+                    "container name {} is in use by a container that does not belong to this \
+                     task: remove or rename it",
                     self.reference
                 );
-                self.end(TaskState::Rejected, "container name taken", error, now_ns);
+                self.end(TaskState::Rejected, "container name in use", error, now_ns);
             }
             None => self.container = Container::Absent,
         }
@@ -401,7 +402,7 @@ impl Machine {
         match self.image {
             Image::Missing if self.auth_withheld => {
                 self.say(
-                    "waiting for a manager to give the registry credentials",
+                    "waiting for a manager to send the registry credentials",
                     now_ns,
                 );
                 Next::Idle
@@ -536,9 +537,9 @@ impl Machine {
                 // The operation may have succeeded despite the error, so inspect the container.
                 self.container = Container::Unknown;
                 let what = if operation == Operation::Pull {
-                    "image cannot be pulled"
+                    "failed to pull image"
                 } else {
-                    "container cannot be made"
+                    "failed to create container"
                 };
                 self.end(TaskState::Rejected, what, error.to_string(), now_ns);
             }
@@ -546,7 +547,7 @@ impl Machine {
                 self.container = Container::Unknown;
                 self.end(
                     TaskState::Failed,
-                    "container cannot be started",
+                    "failed to start container",
                     why,
                     now_ns,
                 );
@@ -568,7 +569,7 @@ impl Machine {
         self.retries = self.retries.saturating_add(1);
         self.not_before_ns = now_ns.saturating_add(wait);
         if !self.is_terminal() {
-            self.say(&format!("trying again: {why}"), now_ns);
+            self.say(&format!("retrying: {why}"), now_ns);
         }
     }
 }

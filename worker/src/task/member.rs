@@ -36,7 +36,7 @@ impl Machine {
         self.status = TaskStatus {
             state: TaskState::Ready.into(),
             at_ns: now_ns,
-            message: "starting again".to_owned(),
+            message: "restarting".to_owned(),
             ..TaskStatus::default()
         };
         self.failure = None;

@@ -86,7 +86,7 @@ impl Machine {
             // It may run, or the engine may yet start it beside a replacement on the same volume.
             return;
         } else {
-            let message = "given up: its engine does not answer";
+            let message = "abandoned: its engine is not responding";
             self.end(TaskState::Shutdown, message, why.to_owned(), now_ns);
         }
         self.container = Container::Unknown;

@@ -74,7 +74,7 @@ async fn create<R: Runtime>(
     };
     let mounts = host::spawn_blocking(place)
         .await
-        .map_err(|e| RuntimeError::Unavailable(format!("writing secrets and configs: {e}")))??;
+        .map_err(|e| RuntimeError::Unavailable(format!("failed to write secrets and configs: {e}")))??;
     runtime.create(assignment, &mounts).await
 }
 
@@ -92,7 +92,7 @@ async fn remove<R: Runtime>(
     if (has_own || assignment.spec.is_none())
         && let Err(error) = runtime.remove_ephemeral().await
     {
-        tracing::debug!(%error, "the volumes of ended tasks stay for now");
+        tracing::debug!(%error, "cannot remove ephemeral volumes");
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ pub async fn watch<R: Runtime>(runtime: Arc<R>, inputs: mpsc::Sender<Input>) {
                                 return;
                             }
                         }
-                        Ok(None) => break format!("the {} went away", runtime.name()),
+                        Ok(None) => break format!("lost the connection to the {}", runtime.name()),
                         Err(_) => {
                             if let Err(error) = runtime.ping().await {
                                 break error.to_string();

@@ -159,7 +159,7 @@ impl Reader {
                 .ok()
                 .and_then(|size| room.checked_sub(size))
                 .ok_or_else(|| {
-                    let text = "its extended attributes take more than 16 MiB: remove some of them";
+                    let text = "its extended attributes exceed 16 MiB: remove some of them";
                     io::Error::new(io::ErrorKind::FileTooLarge, text)
                 })?;
             records.push((key, value));

@@ -43,7 +43,7 @@ pub async fn read(asked: ReadBackup) -> Result<Contact> {
 
 /// Opens a regular file that is named as a volume's scheduled backup and is encrypted, and no other.
 fn open(path: &Path) -> io::Result<File> {
-    let other = || io::Error::other("this is no scheduled backup of a volume");
+    let other = || io::Error::other("the file is not a scheduled volume backup");
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_named = path.is_absolute() && name.starts_with("volume-") && name.ends_with(".backup");
     if !is_named || !fs::symlink_metadata(path)?.is_file() {
@@ -67,7 +67,7 @@ pub async fn try_destination(asked: TryBackupDestination) -> Contact {
         tried.await.unwrap_or_default()
     } else {
         let tried = tokio::time::timeout(TRIAL_TIMEOUT, try_directory(asked.directory));
-        let late = |_| Some(format!("its disk has not answered for {TRIAL_TIMEOUT:?}"));
+        let late = |_| Some(format!("its disk did not respond within {TRIAL_TIMEOUT:?}"));
         tried.await.unwrap_or_else(late)
     };
     Contact::of_output(stream::iter(reason.map(|text| Ok(piece(text.into())))))
@@ -85,7 +85,7 @@ async fn try_directory(directory: String) -> Option<String> {
     });
     let error = written.await.ok()?.err()?;
     Some(match error.kind() {
-        ErrorKind::NotFound | ErrorKind::NotADirectory => "there is no such directory".to_owned(),
+        ErrorKind::NotFound | ErrorKind::NotADirectory => "no such directory".to_owned(),
         _ => error.to_string(),
     })
 }
@@ -93,14 +93,14 @@ async fn try_directory(directory: String) -> Option<String> {
 /// Checks a command's syntax, and that its first program exists. Runs nothing of it.
 async fn try_command(command: &str) -> Option<String> {
     if !sh(&["-n", "-c", command]).await? {
-        return Some("sh finds a syntax error in it".to_owned());
+        return Some("sh reports a syntax error".to_owned());
     }
     let program = command.split_whitespace().next()?;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_./-".contains(c);
     // With a parenthesis, the word may name a function that the command defines.
     let is_program = program.chars().all(is_plain) && !command.contains('(');
     let is_missing = is_program && !sh(&["-c", "command -v -- \"$0\"", program]).await?;
-    is_missing.then(|| format!("there is no program {program}"))
+    is_missing.then(|| format!("program {program} not found"))
 }
 
 /// Returns whether `sh` succeeds with these arguments; `None` if it cannot be started.
@@ -142,7 +142,7 @@ mod tests {
         std::os::unix::fs::symlink("swarm-a.backup", at("volume-link.backup")).unwrap();
         for name in ["swarm-a", "volume-plain", "volume-folder", "volume-link"] {
             let error = read(&format!("{name}.backup")).await.unwrap_err();
-            assert!(error.to_string().contains("no scheduled backup"), "{error}");
+            assert!(error.to_string().contains("not a scheduled"), "{error}");
         }
     }
 
@@ -159,12 +159,12 @@ mod tests {
         };
         assert_eq!(tried(&path, "").await, "");
         let missing = tried(&format!("{path}/missing"), "").await;
-        assert_eq!(missing, "there is no such directory");
+        assert_eq!(missing, "no such directory");
         assert_eq!(tried("", &format!("cat > {path}/file")).await, "");
         assert_eq!(tried("", "A=1 cat").await, "");
         assert!(tried("", "cat 'open").await.contains("syntax"));
         let missing = tried("", "no-such-tool cp -").await;
-        assert_eq!(missing, "there is no program no-such-tool");
+        assert_eq!(missing, "program no-such-tool not found");
         assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
     }
 }

@@ -35,7 +35,7 @@ async fn look_on<T: Send + 'static>(
     let looked = tokio::time::timeout(limit, run_on(threads, work)).await;
     looked.unwrap_or_else(|_| {
         Err(RuntimeError::Unavailable(format!(
-            "the volume's disk has not answered for {limit:?}: is it on a host that is gone?"
+            "the volume's disk has not responded for {limit:?}: is it on an unreachable host?"
         )))
     })
 }
@@ -46,8 +46,8 @@ async fn run_on<T: Send + 'static>(
 ) -> Result<T> {
     let place = threads.try_acquire().map_err(|_| {
         RuntimeError::Unavailable(
-            "this node reads too many volumes at once: try again later, or see whether their disks \
-             answer"
+            "this node is reading too many volumes at once: try again later, or check that their \
+             disks are responding"
                 .to_owned(),
         )
     })?;
@@ -56,7 +56,7 @@ async fn run_on<T: Send + 'static>(
         let _place = place;
         work()
     });
-    let ended = |_| RuntimeError::Unavailable("the volume was not read to its end".to_owned());
+    let ended = |_| RuntimeError::Unavailable("reading the volume was interrupted".to_owned());
     done.await.map_err(ended)
 }
 
@@ -73,7 +73,7 @@ mod tests {
         let (revive, dead) = mpsc::channel::<()>();
         let stuck = look_on(&ONE, moment, move || dead.recv().is_err()).await;
         let why = stuck.unwrap_err().to_string();
-        assert!(why.contains("has not answered"), "{why}");
+        assert!(why.contains("has not responded"), "{why}");
         let why = run_on(&ONE, || ()).await.unwrap_err().to_string();
         assert!(why.contains("too many volumes"), "{why}");
 

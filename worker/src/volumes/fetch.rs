@@ -70,7 +70,7 @@ pub async fn fetch(
     tokio::spawn(async move {
         let unpacked = tokio::task::spawn_blocking(move || arriving.unpack(&client, &write)).await;
         let last = unpacked.unwrap_or_else(|_| {
-            let text = "the volume was not written".to_owned();
+            let text = "failed to write the volume".to_owned();
             Err(RuntimeError::Unavailable(text))
         });
         // An error means that nobody waits any more.
@@ -99,7 +99,7 @@ async fn open(
     };
     let opened = tokio::time::timeout(OPEN_TIMEOUT, peer.read(request)).await;
     let late = |_| {
-        let text = format!("the other node did not answer within {OPEN_TIMEOUT:?}");
+        let text = format!("the other node did not respond within {OPEN_TIMEOUT:?}");
         Error::new(Code::Timeout, text)
     };
     let chunks = opened.map_err(late)??.into_inner();
@@ -145,11 +145,11 @@ impl Arriving {
             let chunk = tokio::select! {
                 chunk = tokio::time::timeout(SILENCE_MAX, self.chunks.message()) => chunk,
                 () = self.news.closed() => {
-                    return Err(Error::precondition("nobody waits for the volume any more"));
+                    return Err(Error::precondition("the volume transfer was cancelled"));
                 }
             };
             let late =
-                |_| Error::unavailable(format!("the other node was silent for {SILENCE_MAX:?}"));
+                |_| Error::unavailable(format!("the other node sent no data for {SILENCE_MAX:?}"));
             let Some(VolumeChunk { data }) = chunk.map_err(late)?? else {
                 return Ok(Bytes::new());
             };

@@ -68,7 +68,7 @@ impl Head {
 
     /// Reads the head from an archive's first entry.
     pub fn read(entry: &mut tar::Entry<'_, impl io::Read>) -> Result<Self, String> {
-        let other = || "this is no backup of a volume".to_owned();
+        let other = || "the file is not a volume backup".to_owned();
         if !entry.header().entry_type().is_pax_global_extensions() {
             return Err(other());
         }
@@ -81,7 +81,7 @@ impl Head {
             .ok_or_else(other)?;
         let head: Self = serde_json::from_slice(comment.value_bytes()).map_err(|_| other())?;
         if head.version > VERSION {
-            return Err("this backup was made by a newer version of Skep: update this one".into());
+            return Err("the backup was created by a newer version of Skep; upgrade this one".into());
         }
         Ok(head)
     }

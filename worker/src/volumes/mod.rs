@@ -52,7 +52,7 @@ use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
 
 /// Error text of a pass that depends on an earlier one with other files.
-const DIFFERS: &str = "the earlier copy has another file of this name";
+const DIFFERS: &str = "the earlier copy has a different file with this name";
 /// Level of compression: several hundred MB per second, and a third larger than the best.
 const LEVEL: i32 = 3;
 /// Buffer size for data that is written, bytes.
@@ -65,7 +65,7 @@ const PIECES_MAX: usize = 4;
 /// Opens the stream that `what` describes. `peers`: `None` if this node gives others nothing.
 pub async fn reach(client: &Arc<Client>, peers: Option<&Peers>, what: What) -> Result<Contact> {
     let peers = || {
-        let text = "this node does not listen for others: see skep daemon --peer-port";
+        let text = "this node is not listening for other nodes: see skep daemon --peer-port";
         peers.ok_or_else(|| RuntimeError::Refused(text.to_owned()))
     };
     match what {
@@ -96,7 +96,7 @@ pub async fn reach(client: &Arc<Client>, peers: Option<&Peers>, what: What) -> R
         What::OfferVolume(asked) => Ok(peers()?.offer(asked)),
         What::FetchVolume(asked) => fetch::fetch(client, &peers()?.credentials, asked).await,
         _ => Err(RuntimeError::Refused(
-            "this is asked of a task, not of a node".to_owned(),
+            "this request must target a task, not a node".to_owned(),
         )),
     }
 }
@@ -140,7 +140,7 @@ fn still(volume: &Volume) -> Result<(), String> {
     match volume.uses.iter().find(|used| used.running) {
         None => Ok(()),
         Some(used) => Err(format!(
-            "volume {} is in use: {} runs",
+            "volume {} is in use by running container {}",
             volume.name, used.container_name
         )),
     }
@@ -182,7 +182,7 @@ async fn read(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
             Ok(0) => return,
             Ok(changed) => Ok(Piece {
                 stderr: true,
-                data: format!("{changed} files changed while they were read").into(),
+                data: format!("{changed} files changed while being read").into(),
             }),
             Err(error) => Err(RuntimeError::Refused(error)),
         };
@@ -229,7 +229,8 @@ async fn earlier(client: &Client, asked: &WriteVolume) -> Result<Option<String>>
     copied.map(Some).ok_or_else(|| {
         let name = &asked.name;
         RuntimeError::Refused(format!(
-            "the new node has another volume {name}: remove it if nobody needs it"
+            "the new node already has a different volume named {name}: remove it if it is no \
+             longer needed"
         ))
     })
 }
@@ -248,7 +249,7 @@ async fn write(client: &Arc<Client>, asked: WriteVolume) -> Result<Contact> {
         let written = tokio::task::spawn_blocking(move || {
             unpack_from(&client, &runtime, &asked, input).map_err(RuntimeError::Refused)
         });
-        let broken = |_| RuntimeError::Unavailable("the volume was not written".to_owned());
+        let broken = |_| RuntimeError::Unavailable("failed to write the volume".to_owned());
         written.await.map_err(broken).flatten()
     });
     // Success has no data.
@@ -279,7 +280,7 @@ fn unpack_from(
         let place = VolumeFolder::of(&present()?)?;
         let since = place.copied(&asked.copy).unwrap_or_default();
         if !head.since.is_empty() && (asked.copy.is_empty() || head.since != since) {
-            return Err("this is a part of a copy, which needs the parts before it".to_owned());
+            return Err("the archive is an incremental copy and requires the earlier parts".to_owned());
         }
         let replacing = begun.insert(place.replace()?);
         Ok(Folders {

@@ -107,8 +107,8 @@ fn is_gone(error: &io::Error) -> bool {
 /// Returns the error for a path that is too long, of which `first` is the beginning.
 fn too_deep(first: &OsStr, bytes_max: usize) -> io::Error {
     let text = format!(
-        "{}: a path in it has more than {bytes_max} bytes, and could not be unpacked: move or \
-         remove what is so deep in it",
+        "{}: contains a path longer than {bytes_max} bytes, which could not be unpacked: move or \
+         remove the deeply nested files",
         Path::new(first).display()
     );
     io::Error::new(io::ErrorKind::InvalidFilename, text)

@@ -37,7 +37,7 @@ pub fn content(volume: &Volume) -> Result<PathBuf, String> {
     match path.is_dir() {
         true => Ok(path),
         false => Err(format!(
-            "the driver {} keeps volume {} out of this host's files",
+            "driver {} does not expose volume {} on this host's filesystem",
             volume.driver, volume.name
         )),
     }
@@ -85,8 +85,8 @@ impl VolumeFolder {
                 Ok(Self(folder.to_owned()))
             }
             _ => Err(format!(
-                "volume {} has the driver {} or options of its own: only plain local volumes can \
-                 be written",
+                "volume {} uses driver {} or custom options: only plain local volumes can be \
+                 written",
                 volume.name, volume.driver
             )),
         }
@@ -127,7 +127,7 @@ impl VolumeFolder {
         match folder.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err("the volume is being written already".to_owned());
+                return Err("the volume is already being written".to_owned());
             }
             Err(TryLockError::Error(error)) => return Err(told(&error)),
         }
@@ -195,7 +195,7 @@ impl Replacing {
 impl Drop for Replacing {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.new_content()) {
-            tracing::warn!(%error, folder = %self.new_content().display(), "a folder is left over");
+            tracing::warn!(%error, folder = %self.new_content().display(), "failed to remove a temporary folder");
         }
         // Closing the file is not enough: a child process that was just forked still has it open.
         let _ = self.folder.unlock();

@@ -89,9 +89,9 @@ impl VolumePeer for Service {
         let asked = request.get_ref();
         let offered = self.offers.take(&asked.offer, reader, Instant::now());
         let (read, withdrawn) = offered.ok_or_else(|| {
-            Error::permission(format!("no manager offers this volume to node {reader}"))
+            Error::permission(format!("no manager has offered this volume to node {reader}"))
         })?;
-        tracing::info!(volume = read.name, reader, "another node reads a volume");
+        tracing::info!(volume = read.name, reader, "sending a volume to another node");
         let read = ReadVolume {
             since: asked.since.clone(),
             ..read
@@ -105,7 +105,7 @@ impl VolumePeer for Service {
                 sent = send(contact.output, &chunks) => sent,
                 () = chunks.closed() => false,
                 () = withdrawn.cancelled() => {
-                    let error = Error::unavailable("the manager has given up the move");
+                    let error = Error::unavailable("the manager cancelled the move");
                     chunks.send(Err(error.into())).await
                 }
             };
@@ -120,7 +120,7 @@ impl VolumePeer for Service {
 fn unless(is_whole: Arc<AtomicBool>) -> impl Stream<Item = Result<VolumeChunk, Status>> + Send {
     let end = stream::once(async move { is_whole.load(Ordering::Acquire) });
     end.filter_map(|is_whole| async move {
-        let why = format!("the volume was closed, as nothing was read for {PAUSE_MAX:?}");
+        let why = format!("volume transfer aborted: no data read for {PAUSE_MAX:?}");
         (!is_whole).then(|| Err(Error::unavailable(why).into()))
     })
 }

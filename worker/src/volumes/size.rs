@@ -75,14 +75,14 @@ async fn watch(
         match tokio::time::timeout(limit, &mut walked).await {
             Ok(Ok(size)) => return size,
             Ok(Err(error)) => {
-                tracing::warn!(folder, %error, "a volume was not measured");
+                tracing::warn!(folder, %error, "cannot measure a volume's size");
                 return None;
             }
             Err(_) => {}
         }
         let mut stalled = stalled();
         if !has_advanced.swap(false, Ordering::Relaxed) {
-            tracing::warn!(folder, "a volume's disk has not answered for {limit:?}");
+            tracing::warn!(folder, "a volume's disk has not responded for {limit:?}");
             stalled.insert(folder.to_owned());
             return None;
         }

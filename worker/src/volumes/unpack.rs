@@ -67,7 +67,7 @@ pub fn unpack(
     // The volume's own folder is the last entry.
     match tree.has_root {
         true => Ok(head),
-        false => Err("the backup is incomplete: it ends too early".to_owned()),
+        false => Err("the backup is incomplete: unexpected end of archive".to_owned()),
     }
 }
 
@@ -100,7 +100,7 @@ impl Tree {
                 Component::Normal(name) => names.push(name),
                 Component::CurDir => {}
                 Component::Prefix(_) | Component::RootDir | Component::ParentDir => {
-                    let text = "this path leads out of the volume";
+                    let text = "the path escapes the volume";
                     return Err(io::Error::new(ErrorKind::InvalidData, text));
                 }
             }
@@ -117,7 +117,7 @@ impl Tree {
                 match fs::symlink_metadata(&place) {
                     Ok(meta) if meta.is_dir() => {}
                     Ok(_) => {
-                        let text = "there is a file where a folder is needed";
+                        let text = "expected a directory, found a file";
                         return Err(io::Error::new(ErrorKind::InvalidData, text));
                     }
                     Err(_) => fs::create_dir(&place)?,
@@ -168,7 +168,7 @@ impl Tree {
             EntryType::Char => make(&place, entry, FileType::CharacterDevice)?,
             EntryType::Block => make(&place, entry, FileType::BlockDevice)?,
             other => {
-                let text = format!("an entry of the unknown kind {other:?}");
+                let text = format!("unsupported entry type {other:?}");
                 return Err(io::Error::new(ErrorKind::InvalidData, text));
             }
         }

@@ -262,7 +262,7 @@ async fn nodes_that_fetch_the_same_image_do_not_wait_for_each_other() {
         .into_inner();
     let refused = answer.message().await.unwrap_err();
     assert!(
-        refused.message().contains("still arriving here"),
+        refused.message().contains("still downloading"),
         "{refused}"
     );
     let mut greater = peer(&worker, host.pki.node("node2"));

@@ -143,12 +143,12 @@ async fn an_image_comes_from_a_registry_to_whoever_may_have_it() {
         credentials(&guarded, "beeswax"),
     ));
     for (task_id, words) in [
-        ("nobody", "wants credentials"),
-        ("wrong", "does not accept the service's credentials"),
+        ("nobody", "requires credentials"),
+        ("wrong", "rejected the service's credentials"),
     ] {
         host.leader.until_state(task_id, TaskState::Rejected).await;
         let status = host.leader.status(task_id);
-        assert_eq!(status.message, "image cannot be pulled");
+        assert_eq!(status.message, "failed to pull image");
         assert!(status.error.contains(words), "{}", status.error);
         let remedy = format!("docker login {}", guarded.addr());
         assert!(status.error.contains(&remedy), "{}", status.error);

@@ -170,7 +170,7 @@ async fn an_engine_that_hangs_is_named_and_waited_for() {
     host.leader.until_state("t1", TaskState::Running).await;
     host.engine.hang(true);
     until("the hang is seen", || async {
-        worker.status().engine_error.contains("does not answer")
+        worker.status().engine_error.contains("is not responding")
     })
     .await;
     assert!(worker.status().engine_error.contains(&host.engine.socket()));

@@ -247,11 +247,11 @@ async fn an_engine_that_comes_late_is_welcome() {
             d.resources.is_none()
                 && d.engine
                     .as_ref()
-                    .is_some_and(|e| e.error.contains("does not answer"))
+                    .is_some_and(|e| e.error.contains("is not responding"))
         })
     })
     .await;
-    assert!(worker.status().engine_error.contains("does not answer"));
+    assert!(worker.status().engine_error.contains("is not responding"));
     swarm.engine.behave(|b| b.is_down = false);
     a.until_state("t1", TaskState::Running).await;
     a.until("a node with resources", |seen| {

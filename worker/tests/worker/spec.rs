@@ -257,8 +257,8 @@ async fn what_this_host_cannot_do_is_refused_before_the_start() {
     let error = host.leader.status("missing").error;
     assert_eq!(
         error,
-        "bind source path does not exist: /does/not/exist on node host-a: make it there, or have \
-         it made with bind-create-src"
+        "bind source path does not exist: /does/not/exist on node host-a: create it there, or set \
+         bind-create-src"
     );
     if old {
         let mut named = task("named", "exit 0");

@@ -141,7 +141,7 @@ impl Bridges {
             if let Err(error) = self.follow_once().await {
                 tracing::debug!(
                     %error,
-                    "cannot watch containers on the swarm's networks; trying again"
+                    "cannot watch containers on the swarm's networks; retrying"
                 );
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -157,7 +157,7 @@ impl Bridges {
         let fault = is_rootless.then(|| rootless(&self.client));
         self.networks.engine_fault.send_replace(fault);
         if let Err(error) = self.renew_all().await {
-            tracing::warn!(%error, "cannot update all of the engine's networks; trying again");
+            tracing::warn!(%error, "cannot update all of the engine's networks; retrying");
         }
         let filters = HashMap::from([
             ("type", vec!["container", "network"]),
@@ -380,8 +380,8 @@ impl Bridges {
     async fn turn_out(&self, network: &str, place: &AttachedContainer) -> Result<()> {
         tracing::warn!(
             container = place.name, addrs = ?place.addrs, network = place.network_id,
-            "a container is taken off a network of the swarm: the network is not attachable, \
-             or the address is not this host's to give; run it without --ip"
+            "disconnecting a container from a swarm network: the network is not attachable, or \
+             the address is not allocated to this host; run it without --ip"
         );
         let request = NetworkDisconnectRequest {
             container: place.id.clone(),
@@ -420,7 +420,7 @@ impl Bridges {
                 tracing::warn!(
                     %error,
                     network = network.name,
-                    "cannot prepare this network for containers yet; trying again"
+                    "cannot prepare this network for containers yet; retrying"
                 );
                 has_all = false;
             }

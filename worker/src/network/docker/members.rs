@@ -104,7 +104,7 @@ impl Bridges {
         let mut expected = HashMap::new();
         loop {
             if let Err(error) = self.anticipate(&mut expected).await {
-                tracing::debug!(%error, "cannot watch for starting containers; trying again");
+                tracing::debug!(%error, "cannot watch for starting containers; retrying");
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }

@@ -289,7 +289,7 @@ impl Bridges {
         let made = self.client.call(TIMEOUT, create).await;
         made.map(|_| ()).map_err(|error| match error {
             RuntimeError::Refused(why) => RuntimeError::Refused(format!(
-                "network {name} ({shown}) cannot be made on {}: {why}",
+                "cannot create network {name} ({shown}) on {}: {why}",
                 self.owner.hostname()
             )),
             other => other,
@@ -338,7 +338,7 @@ impl Bridges {
                     tracing::debug!(
                         %error,
                         network = %found.name,
-                        "cannot remove a network from the engine yet; trying again"
+                        "cannot remove a network from the engine yet; retrying"
                     );
                     is_clean = false;
                 }

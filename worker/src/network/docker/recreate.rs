@@ -83,7 +83,7 @@ impl Bridges {
         tracing::warn!(
             network = found.name,
             containers = containers.len(),
-            "since its upgrade the engine blocks other hosts on this network: recreating it"
+            "the upgraded engine blocks traffic from other hosts on this network: recreating it"
         );
         for id in containers.into_iter().filter_map(|container| container.id) {
             let inspected = id.clone();

@@ -48,7 +48,7 @@ pub async fn keep(networks: Arc<Networks>) {
             Err(error) => Err(error),
         };
         if let Err(error) = held {
-            tracing::warn!(%error, "connections to services without a task start none");
+            tracing::warn!(%error, "cannot hold connections: services with no tasks will not start on demand");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -109,7 +109,7 @@ fn advance(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: bool) -> b
         };
         let waited_ms = held.waited_ns / 1_000_000;
         let (client, connections) = (&held.client, packets.len());
-        tracing::info!(service = name, %client, waited_ms, connections, "held until a task was ready");
+        tracing::info!(service = name, %client, waited_ms, connections, "released held connections: a task is ready");
         let again = packets.iter();
         let again = again.filter(|packet| is_redirected(&group.service, packet.server.port()));
         send_all(again.filter_map(|packet| Some((packet.server.ip(), packet.again()?))));
@@ -125,7 +125,7 @@ fn advance(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: bool) -> b
             service = name,
             connections,
             ?limit,
-            "refused: no task was ready in time"
+            "refused held connections: timed out waiting for a ready task"
         );
         let refusals = over.iter();
         send_all(refusals.filter_map(|packet| Some((packet.client.ip(), packet.refusal()?))));
@@ -161,7 +161,7 @@ fn send_all(packets: impl Iterator<Item = (IpAddr, Vec<u8>)>) {
             open.send_to(&packet, &SocketAddr::new(to, 0).into())
         });
         if let Err(error) = sent {
-            tracing::debug!(%error, %to, "a held packet is not sent: its client repeats it");
+            tracing::debug!(%error, %to, "failed to send a held packet; the client will retransmit it");
         }
     }
 }

@@ -159,7 +159,7 @@ pub(crate) fn dump(
         while let Some((kind, body, next)) = split(rest) {
             match kind {
                 DONE => return Ok(netlink),
-                ERROR => return Err(io::Error::other("connections cannot be listed")),
+                ERROR => return Err(io::Error::other("cannot list tracked connections")),
                 _ => look(body),
             }
             rest = next;

@@ -126,7 +126,7 @@ pub async fn admit_to_zones() -> Result<(), String> {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let told = run("firewall-cmd", &args, "").await;
     told.map(drop)
-        .map_err(|why| format!("firewalld refuses what networks carry: {why}"))
+        .map_err(|why| format!("cannot allow swarm network traffic in firewalld: {why}"))
 }
 
 fn is_ours(device: &str) -> bool {

@@ -27,8 +27,8 @@ pub fn fault(listed: &str, ingress: &str) -> Option<String> {
         })?;
         Some(format!(
             "containers on {bridge} cannot reach published ports at this host's own address: \
-             iptables drops them at '{rule}'; FORWARD has to jump to DOCKER-USER first, and Skep's \
-             rules have to come first there"
+             iptables drops them at '{rule}'; FORWARD must jump to DOCKER-USER first, and Skep's \
+             rules must come first there"
         ))
     })
 }

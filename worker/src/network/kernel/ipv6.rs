@@ -103,7 +103,7 @@ pub fn listen_on(links: &[Value]) -> io::Result<()> {
         std::fs::write(accepts, "2")?;
         tracing::info!(
             device = name,
-            "keeps accepting router advertisements with forwarding on"
+            "set accept_ra=2 to keep accepting router advertisements with forwarding on"
         );
     }
     Ok(())

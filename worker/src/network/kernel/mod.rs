@@ -165,7 +165,7 @@ impl Found {
         }
         if here.ipv6 {
             let listening = ipv6::listen_on(&self.links);
-            listening.map_err(|error| format!("cannot go on to listen to routers: {error}"))?;
+            listening.map_err(|error| format!("cannot keep accepting router advertisements: {error}"))?;
         }
         if here.addr.is_some() {
             settings(TUNNEL, false)?;
@@ -393,11 +393,11 @@ pub async fn output(program: &str, args: &[&str], input: &str) -> Result<Output,
                 other => other,
             };
             Err(format!(
-                "there is no {program} on this host: install {package}"
+                "{program} not found on this host: install {package}"
             ))
         }
-        Ok(Err(error)) => Err(format!("{program} cannot be run: {error}")),
-        Err(_) => Err(format!("{program} gave no answer within {TIMEOUT:?}")),
+        Ok(Err(error)) => Err(format!("cannot run {program}: {error}")),
+        Err(_) => Err(format!("{program} timed out after {TIMEOUT:?}")),
     }
 }
 

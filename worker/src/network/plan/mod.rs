@@ -177,7 +177,7 @@ impl Planner {
         };
         let Some(here) = self.here(tables).addr else {
             faults.push(format!(
-                "the swarm knows this host as {}: networks between hosts need an address, \
+                "the swarm knows this host as {}, but multi-host networks need an IP address: \
                  join with --advertise-addr",
                 peer.addr
             ));
@@ -188,8 +188,8 @@ impl Planner {
         let mut others = others.filter_map(|peer| peer.addr.parse::<IpAddr>().ok());
         if let Some(other) = others.find(|addr| Family::of(addr) != Family::of(&here)) {
             faults.push(format!(
-                "the swarm knows this host as {here} and another as {other}: networks reach \
-                 only hosts that have an address of the same family, join with --data-path-addr"
+                "the swarm knows this host as {here} and another as {other}, but networks only \
+                 connect hosts in the same address family: join with --data-path-addr"
             ));
         }
         faults

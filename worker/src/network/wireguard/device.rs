@@ -158,7 +158,7 @@ pub async fn settle(
     here: &Here,
 ) -> Result<bool, String> {
     let (Some(addr), Some(own)) = (here.addr, want.own.first()) else {
-        return Err("the managers do not know its address".to_owned());
+        return Err("the managers do not know this host's address".to_owned());
     };
     let mut found = Found::now(addr).await?;
     if !found.is_usable() {
@@ -166,7 +166,7 @@ pub async fn settle(
         found = Found::now(addr).await?;
     }
     let Some(wireguard) = found.wireguard.as_ref().filter(|_| found.is_usable()) else {
-        return Err(format!("{DEVICE} does not answer to wg"));
+        return Err(format!("wg cannot query {DEVICE}"));
     };
     let room = found.room.unwrap_or(MTU_DEFAULT);
     let around = DEVICE_BYTES
@@ -288,7 +288,7 @@ async fn make(is_there: bool) -> Result<(), String> {
 async fn beside_the_kernel(arg: &str) -> Result<(), String> {
     let ran = run("wireguard-go", &[arg], "").await;
     ran.map(drop)
-        .map_err(|why| format!("its kernel has no WireGuard, and {why}"))
+        .map_err(|why| format!("the kernel has no WireGuard support, and {why}"))
 }
 
 /// Connects to the userspace WireGuard process; `None`: the device is the kernel's.
@@ -299,7 +299,7 @@ pub async fn process() -> Option<UnixStream> {
 /// Checks whether this host supports WireGuard; the error says what it lacks.
 pub async fn probe() -> Result<(), String> {
     if !Path::new("/proc/net/if_inet6").exists() {
-        return Err("its kernel runs without IPv6 (ipv6.disable=1)".to_owned());
+        return Err("IPv6 is disabled in the kernel (ipv6.disable=1)".to_owned());
     }
     run("wg", &["--version"], "").await?;
     let add = ["link", "add", PROBE, "type", "wireguard"];
@@ -311,7 +311,7 @@ pub async fn probe() -> Result<(), String> {
     beside_the_kernel("--version").await?;
     match Path::new("/dev/net/tun").exists() {
         true => Ok(()),
-        false => Err("there is no /dev/net/tun on this host: load the module tun".to_owned()),
+        false => Err("/dev/net/tun not found on this host: load the tun module".to_owned()),
     }
 }
 

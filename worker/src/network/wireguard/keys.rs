@@ -100,7 +100,7 @@ impl Keys {
                 if now.duration_since(since) < OVERLAP {
                     return Ok(());
                 }
-                tracing::info!("this host has a new WireGuard key");
+                tracing::info!("rotated this host's WireGuard key");
                 self.keep(vec![next.clone()])
             }
             _ => {
@@ -129,7 +129,7 @@ impl Pair {
         let private = run("wg", &["genkey"], "").await?;
         let public = run("wg", &["pubkey"], &private).await?;
         let line = format!("{} {} {certificate}", private.trim(), public.trim());
-        Self::read(&line).ok_or_else(|| "wg made no key".to_owned())
+        Self::read(&line).ok_or_else(|| "wg did not generate a valid key".to_owned())
     }
 
     fn line(&self) -> String {

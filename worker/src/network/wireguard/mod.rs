@@ -35,7 +35,7 @@ pub fn refusal(network: &HostNetwork, encryption: &Encryption) -> Option<String>
     let why = &encryption.error;
     (network.encrypted && !why.is_empty()).then(|| {
         let name = &network.name;
-        format!("network {name} is encrypted between hosts, which this host cannot do: {why}")
+        format!("network {name} is encrypted, which this host does not support: {why}")
     })
 }
 
@@ -138,7 +138,7 @@ impl Wireguard {
         let told = told.and_then(|peer| peer.encryption.as_ref());
         match &mut self.keys {
             Some(keys) => keys.renew(told, Instant::now()).await,
-            None => Err("it has no keys".to_owned()),
+            None => Err("this host has no WireGuard keys".to_owned()),
         }
     }
 

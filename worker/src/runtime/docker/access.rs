@@ -62,7 +62,7 @@ pub async fn grant(client: &Client, volumes: Vec<(String, Access)>) -> Vec<Strin
     for (name, access) in volumes {
         if let Err(error) = one(client, &name, access).await {
             notes.push(format!(
-                "only root may write to the new volume {name}: {error}"
+                "new volume {name} is writable only by root: {error}"
             ));
         }
     }

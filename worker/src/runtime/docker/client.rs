@@ -143,7 +143,7 @@ impl Client {
 
     fn silent(&self, deadline: Duration) -> RuntimeError {
         RuntimeError::Unavailable(format!(
-            "the {} does not answer (waited {} s)",
+            "the {} is not responding (waited {} s)",
             self.name(),
             deadline.as_secs()
         ))
@@ -158,17 +158,17 @@ impl Client {
                 message,
             } => self.answer(status_code, message.trim().to_owned()),
             Error::SocketNotFoundError(_) => RuntimeError::Unavailable(format!(
-                "there is no {}: start it, or name its socket",
+                "cannot find the {}: start it, or specify its socket",
                 self.name()
             )),
             Error::DockerStreamError { error } => RuntimeError::Refused(error),
             // The response cannot be parsed, and a retry would return the same one.
             Error::JsonDataError { message, .. } => RuntimeError::Refused(format!(
-                "the {} answered something unknown: {message}",
+                "the {} sent an unexpected response: {message}",
                 self.name()
             )),
             other => RuntimeError::Unavailable(format!(
-                "the {} cannot be asked: {}",
+                "request to the {} failed: {}",
                 self.name(),
                 innermost(&other)
             )),
@@ -268,7 +268,7 @@ mod tests {
         for answer in answers.expect("they give up together") {
             let error = answer.unwrap_err();
             assert!(
-                matches!(&error, RuntimeError::Unavailable(m) if m.contains("does not answer")),
+                matches!(&error, RuntimeError::Unavailable(m) if m.contains("is not responding")),
                 "{error:?}"
             );
         }

@@ -21,7 +21,7 @@ pub fn security_options(privileges: Option<&Privileges>) -> Result<Option<Vec<St
             seccomp::Mode::Unconfined => options.push("seccomp=unconfined".to_owned()),
             seccomp::Mode::Custom => {
                 let profile = std::str::from_utf8(&wanted.profile).map_err(|_| {
-                    RuntimeError::Refused("privileges.seccomp.profile is not JSON".into())
+                    RuntimeError::Refused("privileges.seccomp.profile is not valid JSON".into())
                 })?;
                 options.push(format!("seccomp={profile}"));
             }

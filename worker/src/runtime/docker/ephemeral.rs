@@ -32,7 +32,7 @@ pub async fn remove(client: &Client) -> Result<()> {
         };
         // Refused if a container has begun to use it meanwhile.
         if let Err(error) = client.call(REMOVE_TIMEOUT, remove).await {
-            tracing::debug!(%error, volume = volume.name, "a task's volume stays for now");
+            tracing::debug!(%error, volume = volume.name, "cannot remove an ephemeral volume yet");
         }
     }
     Ok(())

@@ -199,8 +199,9 @@ impl DockerRuntime {
             return Ok(());
         }
         Err(RuntimeError::Refused(format!(
-            "no node has the image that the service is pinned to ({id}), and its registry has \
-             another one as {name}; update the service with --image {name} to take that one"
+            "no node has the image that the service is pinned to ({id}), and {name} is a \
+             different image in the registry; update the service with --image {name} to use that \
+             one"
         )))
     }
 
@@ -213,7 +214,7 @@ impl DockerRuntime {
             return error;
         };
         RuntimeError::Refused(format!(
-            "{SOURCE_MISSING}{} on node {}: make it there, or have it made with bind-create-src",
+            "{SOURCE_MISSING}{} on node {}: create it there, or set bind-create-src",
             path.trim(),
             self.owner.hostname()
         ))
@@ -342,7 +343,7 @@ impl Runtime for DockerRuntime {
             .spec
             .as_ref()
             .and_then(|s| s.container.as_ref())
-            .ok_or_else(|| RuntimeError::Refused("the task names no image".into()))?;
+            .ok_or_else(|| RuntimeError::Refused("the task does not specify an image".into()))?;
         if let Some(images) = &self.images {
             match images
                 .bring(&assignment.task_id, container, &progress)

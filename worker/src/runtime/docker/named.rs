@@ -80,7 +80,7 @@ impl DockerRuntime {
                     engine::remove(&self.client, &name, true).await
                 };
                 if let Err(error) = undone.await {
-                    tracing::warn!(%error, volume = name, "an empty volume is left over");
+                    tracing::warn!(%error, volume = name, "failed to remove an empty volume");
                 }
                 return Err(missing(assignment, &name));
             }
@@ -91,8 +91,8 @@ impl DockerRuntime {
 
 fn missing(assignment: &Assignment, name: &str) -> RuntimeError {
     RuntimeError::Refused(format!(
-        "volume {name} is missing on this node: it was removed outside Skep; `skep explain {}` \
-         says how to go on",
+        "volume {name} is missing on this node: it was removed outside Skep; run `skep explain \
+         {}` for next steps",
         assignment.service_name
     ))
 }
@@ -105,7 +105,7 @@ fn must_match(mount: &Mount, volume: &Volume) -> Result<()> {
     };
     let refused = |has: String, wanted: String| {
         Err(RuntimeError::Refused(format!(
-            "volume {} exists on this node with {has}, but the service asks for {wanted}: remove \
+            "volume {} exists on this node with {has}, but the service requests {wanted}: remove \
              the volume, or use another name",
             volume.name
         )))
@@ -114,8 +114,8 @@ fn must_match(mount: &Mount, volume: &Volume) -> Result<()> {
     if let Some(driver) = &config.name
         && untagged(driver) != untagged(&volume.driver)
     {
-        let has = format!("the driver {}", volume.driver);
-        return refused(has, format!("the driver {driver}"));
+        let has = format!("driver {}", volume.driver);
+        return refused(has, format!("driver {driver}"));
     }
     // An engine does not know the options of a plugin's volume that was created on another host.
     let are_known = volume.driver == "local" || !volume.options.is_empty();
@@ -141,7 +141,7 @@ fn describe(options: &HashMap<String, String>) -> String {
         let option = format!("{key}={value}");
         option.split(',').map(redact).collect::<Vec<_>>().join(",")
     });
-    format!("the options \"{}\"", each.collect::<Vec<_>>().join(" "))
+    format!("options \"{}\"", each.collect::<Vec<_>>().join(" "))
 }
 
 #[cfg(test)]
@@ -185,9 +185,9 @@ mod tests {
             assert_eq!(mismatch(wanted, has), None, "{wanted:?} {has:?}");
         }
         let error = mismatch(("ceph", ""), ("local", "")).unwrap();
-        assert!(error.contains("driver local, but the service asks for the driver ceph"));
+        assert!(error.contains("driver local, but the service requests driver ceph"));
         let error = mismatch(("", "addr=b"), ("local", "")).unwrap();
-        assert!(error.contains("no options, but the service asks for the options \"o=addr=b\""));
+        assert!(error.contains("no options, but the service requests options \"o=addr=b\""));
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub fn open(root: &Path, path: &str) -> io::Result<OwnedFd> {
     let mut here = root.try_clone()?;
     for part in path.split('/').filter(|part| !["", "."].contains(part)) {
         if part == ".." {
-            return Err(io::Error::other("the path leads out of the volume"));
+            return Err(io::Error::other("the path escapes the volume"));
         }
         walked.push(part);
         create(&here, part, &model)?;
@@ -52,7 +52,7 @@ pub fn open(root: &Path, path: &str) -> io::Result<OwnedFd> {
             let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
             here = openat2(&root, &walked, HANDLE, Mode::empty(), inside).map_err(|error| {
                 let why = match error {
-                    Errno::XDEV => "leads out of the volume".to_owned(),
+                    Errno::XDEV => "points outside the volume".to_owned(),
                     Errno::NOSYS => "cannot be followed safely before Linux 5.6".to_owned(),
                     error => format!("cannot be followed: {error}"),
                 };
@@ -62,7 +62,7 @@ pub fn open(root: &Path, path: &str) -> io::Result<OwnedFd> {
     }
     match kind(&here)? {
         FileType::Directory | FileType::RegularFile => Ok(here),
-        _ => Err(io::Error::other("it is neither a folder nor a file")),
+        _ => Err(io::Error::other("not a directory or regular file")),
     }
 }
 
@@ -220,7 +220,9 @@ mod tests {
         symlink("real", root.join("inner")).unwrap();
         for path in ["absolute", "absolute/new", "inner/relative/new", "../x"] {
             let error = open(&root, path).unwrap_err().to_string();
-            assert!(error.contains("leads out of the volume"), "{path}: {error}");
+            let escapes =
+                error.contains("escapes the volume") || error.contains("outside the volume");
+            assert!(escapes, "{path}: {error}");
         }
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
         open(&root, "inner/new").unwrap();

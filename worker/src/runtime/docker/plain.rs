@@ -78,7 +78,7 @@ impl Client {
             return Ok(Value::Null);
         }
         serde_json::from_slice(&bytes).map_err(|error| {
-            RuntimeError::Refused(format!("the {} answered no JSON: {error}", self.name()))
+            RuntimeError::Refused(format!("the {} returned invalid JSON: {error}", self.name()))
         })
     }
 
@@ -96,7 +96,7 @@ impl Client {
             let answer = self.send(request).await?;
             if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
                 return Err(RuntimeError::Refused(format!(
-                    "the {} did not open the streams of the container",
+                    "the {} did not open the container's streams",
                     self.name()
                 )));
             }
@@ -111,7 +111,7 @@ impl Client {
             .uri(target)
             .header(HOST, "docker")
             .body(body)
-            .map_err(|error| RuntimeError::Refused(format!("{target} cannot be asked: {error}")))
+            .map_err(|error| RuntimeError::Refused(format!("invalid request for {target}: {error}")))
     }
 
     /// Opens a new connection to the engine.
@@ -148,7 +148,7 @@ impl Client {
     }
 
     fn broke(&self, error: &dyn std::fmt::Display) -> RuntimeError {
-        RuntimeError::Unavailable(format!("the {} cannot be asked: {error}", self.name()))
+        RuntimeError::Unavailable(format!("request to the {} failed: {error}", self.name()))
     }
 }
 
@@ -171,7 +171,7 @@ pub fn pieces(body: Incoming) -> BoxStream<'static, Result<Piece>> {
                     }
                 }
                 Err(error) => {
-                    let error = RuntimeError::Unavailable(format!("the connection broke: {error}"));
+                    let error = RuntimeError::Unavailable(format!("connection lost: {error}"));
                     return Some((Err(error), None));
                 }
             }
@@ -265,7 +265,7 @@ mod tests {
         let client = Client::impatient(&path);
         let is_silent = |error: Option<RuntimeError>| {
             let why = error.expect("nobody has answered").to_string();
-            assert!(why.contains("does not answer"), "{why}");
+            assert!(why.contains("is not responding"), "{why}");
         };
         let asked = async {
             is_silent(client.ask(Method::GET, "/exec/1/json", None).await.err());

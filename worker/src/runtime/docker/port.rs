@@ -21,15 +21,15 @@ pub async fn connect(pid: i64, port: u16) -> Result<tokio::net::TcpStream> {
     let started = thread.spawn(move || {
         let _ = done.send(dial(pid, port));
     });
-    started.map_err(|e| RuntimeError::Unavailable(format!("no thread can be started: {e}")))?;
+    started.map_err(|e| RuntimeError::Unavailable(format!("failed to spawn a thread: {e}")))?;
     let stream = connected
         .await
-        .unwrap_or_else(|_| Err(io::Error::other("the thread ended")))
+        .unwrap_or_else(|_| Err(io::Error::other("the thread exited unexpectedly")))
         .and_then(|stream| {
             stream.set_nonblocking(true)?;
             tokio::net::TcpStream::from_std(stream)
         });
-    stream.map_err(|error| RuntimeError::Refused(format!("port {port} of the container: {error}")))
+    stream.map_err(|error| RuntimeError::Refused(format!("cannot connect to container port {port}: {error}")))
 }
 
 fn dial(pid: i64, port: u16) -> io::Result<TcpStream> {

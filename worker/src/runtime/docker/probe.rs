@@ -83,7 +83,7 @@ impl Check {
             }
         };
         let checked = tokio::time::timeout(timeout, checked).await;
-        checked.unwrap_or_else(|_| Err(format!("port {}: no answer in {timeout:?}", self.port)))
+        checked.unwrap_or_else(|_| Err(format!("port {}: timed out after {timeout:?}", self.port)))
     }
 }
 
@@ -93,7 +93,7 @@ fn nanos(ns: i64) -> Duration {
 
 /// Requests a path, and fails on an error status.
 async fn request(stream: TcpStream, port: u16, path: &str) -> Result<(), String> {
-    let what = format!("GET {path} at port {port}");
+    let what = format!("GET {path} on port {port}");
     let broken = |error: std::io::Error| format!("{what}: {error}");
     let mut stream = BufReader::new(stream);
     let head = format!(
@@ -110,7 +110,7 @@ async fn request(stream: TcpStream, port: u16, path: &str) -> Result<(), String>
     let status = words.next().and_then(|word| word.parse::<u16>().ok());
     let status = status
         .filter(|_| is_http)
-        .ok_or_else(|| format!("{what}: the answer is not HTTP"))?;
+        .ok_or_else(|| format!("{what}: the response is not HTTP"))?;
     let mut rest = stream.take(REST_BYTES_MAX);
     let _ = tokio::time::timeout(REST_TIMEOUT, copy(&mut rest, &mut sink())).await;
     match status {

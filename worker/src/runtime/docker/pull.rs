@@ -152,7 +152,7 @@ async fn pull(
         Ok(Some(header)) => run(client, image, self::credentials(&header)?, state).await,
         Ok(None) => first,
         Err(error) => Err(RuntimeError::Refused(format!(
-            "{why}; nor are this host's own credentials of use: {error}"
+            "{why}; this host's own credentials cannot be used either: {error}"
         ))),
     }
 }
@@ -208,7 +208,7 @@ async fn run(
                 }
                 let text = match layers.percent() {
                     _ if layers.wait_for_others() => {
-                        format!("pulling {image}: waiting for other downloads of the engine")
+                        format!("pulling {image}: waiting for the engine's other downloads")
                     }
                     Some(percent) => format!("pulling {image}: {percent} %"),
                     None => format!("pulling {image}"),
@@ -229,7 +229,7 @@ async fn run(
             }
             Err(_) if Instant::now() >= end => {
                 return Err(failed(format!(
-                    "not finished after {} s",
+                    "timed out after {} s",
                     PULL_MAX.as_secs()
                 )));
             }
@@ -246,8 +246,8 @@ async fn run(
 /// Returns the remedy for a failed pull. `given`: whether credentials were sent to the registry.
 fn remedy(image: &str, given: bool, why: &str) -> String {
     if !is_denied(why) {
-        return "check the image's name and the registry, give credentials with \
-                --with-registry-auth, or load the image into this host's engine"
+        return "check the image name and the registry, pass credentials with --with-registry-auth, \
+             or load the image into this host's engine"
             .to_owned();
     }
     let registry = match image.split_once('/') {
@@ -255,13 +255,13 @@ fn remedy(image: &str, given: bool, why: &str) -> String {
         _ => "",
     };
     let what = if given {
-        "the registry does not accept the service's credentials"
+        "the registry rejected the service's credentials"
     } else {
-        "the registry wants credentials, or there is no such image"
+        "the registry requires credentials, or the image does not exist"
     };
     let login = format!("docker login {registry}");
     format!(
-        "{what}: {} where you run skep, then skep service update --with-registry-auth",
+        "{what}: run {} where you run skep, then skep service update --with-registry-auth",
         login.trim_end()
     )
 }
@@ -331,8 +331,8 @@ pub(crate) fn credentials(auth: &str) -> Result<Option<DockerCredentials>> {
     }
     let refused = || {
         RuntimeError::Refused(
-            "registry_auth is not the base64 JSON of Docker's X-Registry-Auth; \
-             log in and update the service with --with-registry-auth"
+            "registry_auth is not a valid X-Registry-Auth value (base64-encoded JSON); log in and \
+             update the service with --with-registry-auth"
                 .to_owned(),
         )
     };
@@ -365,12 +365,12 @@ mod tests {
     fn who_is_refused_is_told_where_to_log_in() {
         let refused = "Get \"http://r:5000/v2/\": unauthorized: authentication required";
         let text = remedy("r:5000/web", true, refused);
-        assert!(text.contains("does not accept") && text.contains("docker login r:5000 "));
+        assert!(text.contains("rejected") && text.contains("docker login r:5000 "));
         let text = remedy("r:5000/web", false, "no basic auth credentials");
-        assert!(text.contains("wants credentials"), "{text}");
+        assert!(text.contains("requires credentials"), "{text}");
         let text = remedy("team/web", false, "denied: requested access");
         assert!(text.contains("docker login where"), "{text}");
-        assert!(remedy("web", true, "no such host").contains("check the image's name"));
+        assert!(remedy("web", true, "no such host").contains("check the image name"));
     }
 
     #[test]

@@ -77,7 +77,7 @@ pub async fn reach(client: &Arc<Client>, container: &str, what: What) -> Result<
         What::Port(port) => {
             let number = u16::try_from(port.number).ok().filter(|port| *port > 0);
             let number = number.ok_or_else(|| {
-                RuntimeError::Refused(format!("there is no port {}", port.number))
+                RuntimeError::Refused(format!("invalid port {}", port.number))
             })?;
             let pid = pid(client, container).await?;
             let stream = port::connect(pid, number).await?;
@@ -104,7 +104,7 @@ pub async fn reach(client: &Arc<Client>, container: &str, what: What) -> Result<
         | What::ReadBackup(_)
         | What::TryBackupDestination(_)
         | What::FetchVolume(_) => Err(RuntimeError::Refused(
-            "this is asked of a node, not of a task".to_owned(),
+            "this request must target a node, not a task".to_owned(),
         )),
     }
 }
@@ -203,8 +203,8 @@ async fn streams(client: &Arc<Client>, container: &str, stdin: bool) -> Result<C
     let tty = is("/Config/Tty");
     if stdin && !is("/Config/OpenStdin") {
         return Err(RuntimeError::Refused(
-            "the task's process has no standard input: attach without it, or have the service \
-             made with one (--interactive)"
+            "the task's process has no standard input: attach without it, or create the service \
+             with --interactive"
                 .into(),
         ));
     }
@@ -254,7 +254,7 @@ fn input(
 }
 
 /// Connection that discards all input, and stays open.
-struct Deaf<T>(#[allow(dead_code, reason = "dropped with this")] T);
+struct Deaf<T>(#[allow(dead_code, reason = "held to keep the connection open")] T);
 
 impl<T: Unpin> AsyncWrite for Deaf<T> {
     fn poll_write(
@@ -302,7 +302,7 @@ fn resizing(client: &Arc<Client>, target: String) -> Resize {
         let target = format!("{target}?h={}&w={}", size.rows, size.columns);
         Box::pin(async move {
             if let Err(error) = client.ask(Method::POST, &target, None).await {
-                tracing::debug!(%error, "cannot set the size of a terminal");
+                tracing::debug!(%error, "cannot resize a terminal");
             }
         })
     })

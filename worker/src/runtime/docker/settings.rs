@@ -64,7 +64,7 @@ impl Settings {
             if let Some(root) = self.remapped_root {
                 remap(Path::new(source), root).map_err(|error| {
                     RuntimeError::Refused(format!(
-                        "cannot give {target} to the user of the engine's --userns-remap: {error}"
+                        "cannot chown {target} to the engine's --userns-remap user: {error}"
                     ))
                 })?;
             }

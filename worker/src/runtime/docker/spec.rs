@@ -321,7 +321,7 @@ fn hosts(lines: &[String]) -> Result<Vec<String>> {
             match (words.next(), words.next()) {
                 (Some(address), Some(name)) => Ok(format!("{name}:{address}")),
                 _ => Err(RuntimeError::Refused(format!(
-                    "hosts: \"{line}\" is not \"IP NAME\""
+                    "hosts: expected \"IP NAME\", got \"{line}\""
                 ))),
             }
         })

@@ -28,7 +28,7 @@ const ECHO_HEADERS: usize = 20 + 8;
 pub async fn tried(pid: i64, ways: Vec<Way>) -> Result<WaysTried> {
     if ways.len() > WAYS_MAX {
         return Err(RuntimeError::Refused(format!(
-            "{} paths at once: at most {WAYS_MAX} are checked",
+            "cannot check {} paths at once: the limit is {WAYS_MAX}",
             ways.len()
         )));
     }
@@ -38,10 +38,10 @@ pub async fn tried(pid: i64, ways: Vec<Way>) -> Result<WaysTried> {
     let started = thread.spawn(move || {
         let _ = done.send(try_all(pid, &ways));
     });
-    started.map_err(|e| RuntimeError::Unavailable(format!("no thread can be started: {e}")))?;
+    started.map_err(|e| RuntimeError::Unavailable(format!("failed to spawn a thread: {e}")))?;
     let tried = tried.await;
-    let tried = tried.unwrap_or_else(|_| Err(io::Error::other("the thread ended")));
-    tried.map_err(|error| RuntimeError::Refused(format!("the container's network: {error}")))
+    let tried = tried.unwrap_or_else(|_| Err(io::Error::other("the thread exited unexpectedly")));
+    tried.map_err(|error| RuntimeError::Refused(format!("cannot probe from the container's network: {error}")))
 }
 
 fn try_all(pid: i64, ways: &[Way]) -> io::Result<WaysTried> {
@@ -74,11 +74,11 @@ fn one(way: &Way, resolver: Option<IpAddr>) -> WayTried {
     let start = Instant::now();
     let found = match way.addr.parse::<IpAddr>() {
         _ if !way.name.is_empty() => resolve(&way.name, resolver),
-        Err(_) => Err(io::Error::other(format!("{:?} is no address", way.addr))),
+        Err(_) => Err(io::Error::other(format!("{:?} is not an IP address", way.addr))),
         Ok(addr) => match u16::try_from(way.port) {
             Ok(0) => echo(addr, usize::try_from(way.bytes).unwrap_or(0)),
             Ok(port) => TcpStream::connect_timeout(&(addr, port).into(), ANSWER_TIMEOUT).map(drop),
-            Err(_) => Err(io::Error::other(format!("there is no port {}", way.port))),
+            Err(_) => Err(io::Error::other(format!("invalid port {}", way.port))),
         }
         .map(|()| Vec::new()),
     };
@@ -92,10 +92,10 @@ fn one(way: &Way, resolver: Option<IpAddr>) -> WayTried {
         Err(error) => WayTried {
             refused: error.kind() == ErrorKind::ConnectionRefused,
             error: match error.kind() {
-                ErrorKind::TimedOut | ErrorKind::WouldBlock => "no answer".to_owned(),
+                ErrorKind::TimedOut | ErrorKind::WouldBlock => "no response".to_owned(),
                 ErrorKind::ConnectionRefused => "refused".to_owned(),
                 ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
-                    "no way there".to_owned()
+                    "no route to host".to_owned()
                 }
                 _ => error.to_string(),
             },
@@ -236,7 +236,7 @@ mod tests {
         ];
         let tried = try_all(i64::from(std::process::id()), &ways).unwrap().ways;
         let said: Vec<&str> = tried.iter().map(|way| way.error.as_str()).collect();
-        assert_eq!(said, ["", "", "", "refused", "\"nobody\" is no address"]);
+        assert_eq!(said, ["", "", "", "refused", "\"nobody\" is not an IP address"]);
         assert!(tried[3].refused);
     }
 }
