@@ -125,7 +125,7 @@ impl Backups {
                 match done {
                     Ok(()) => continue,
                     Err(error) => {
-                        tracing::warn!(%error, "cannot begin or record a scheduled backup yet");
+                        tracing::warn!(%error, "cannot start or record a scheduled backup yet");
                         pause = RETRY;
                     }
                 }
@@ -153,7 +153,7 @@ impl Backups {
         let name = begun.name;
         let outcome = match begun.written.await {
             Ok(Written { bytes, warning }) => {
-                tracing::info!(name, bytes, warning, "a scheduled backup is complete");
+                tracing::info!(name, bytes, warning, "scheduled backup completed");
                 BackupOutcome {
                     at_ns: now,
                     name,
@@ -163,7 +163,7 @@ impl Backups {
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, name, "a scheduled backup failed");
+                tracing::warn!(%error, name, "scheduled backup failed");
                 BackupOutcome {
                     at_ns: now_ns(),
                     error: short(&error.message),
@@ -262,9 +262,9 @@ fn too_slow() -> Error {
     let minutes = TIMEOUT.as_secs() / 60;
     Error::new(
         Code::Timeout,
-        format!("it was not complete after {minutes} minutes, and was given up"),
+        format!("backup aborted: not complete after {minutes} minutes"),
     )
-    .hint("does the disk or the command hang on that host?")
+    .hint("check whether the disk or the backup command is hanging on that host")
 }
 
 #[cfg(test)]

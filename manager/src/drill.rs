@@ -58,7 +58,7 @@ impl control::EndManager for Drills {
             };
             self.end
                 .try_send(mode)
-                .map_err(|_| Error::precondition("this manager is already being ended"))?;
+                .map_err(|_| Error::precondition("this manager is already being terminated"))?;
             if request.mode() == end_manager_request::Mode::Cut {
                 let lost = |_| Error::internal("the network partition was cancelled");
                 has_begun.await.map_err(lost)??;
@@ -76,8 +76,8 @@ impl Drills {
             return Ok(());
         }
         Err(
-            Error::precondition("this manager does not lead, and a drill ends only the leader")
-                .hint("skep node ls shows who leads"),
+            Error::precondition("this manager is not the leader, and a drill ends only the leader")
+                .hint("skep node ls shows the leader"),
         )
     }
 
@@ -125,7 +125,7 @@ fn address_to_isolate(
     if node_id == leader_id {
         return refuse(
             format!("{name} is the leader"),
-            "choose another host, or drill the leader's loss: skep drill failover",
+            "choose another host, or test leader failure: skep drill failover",
         );
     }
     let Some(host) = address(node) else {
@@ -136,7 +136,7 @@ fn address_to_isolate(
     };
     if caller.is_some_and(|caller| caller.to_canonical() == host) {
         return refuse(
-            format!("the drill runs on {name}, and would be cut off as well"),
+            format!("the drill is running on {name} and would be cut off as well"),
             "run the drill on another host",
         );
     }
@@ -146,10 +146,10 @@ fn address_to_isolate(
     if let Some(other) = others.find(|other| address(other) == Some(host)) {
         return refuse(
             format!(
-                "{} has the address {host} too, and would be cut off as well",
+                "{} shares the address {host} and would be cut off as well",
                 other.hostname()
             ),
-            "choose a host with an address of its own",
+            "choose a host with its own address",
         );
     }
     let mut tasks = world
@@ -217,7 +217,7 @@ mod tests {
         assert!(
             check(&swarm, "w1", Some(host))
                 .unwrap_err()
-                .contains("runs on")
+                .contains("is running on")
         );
 
         let with_volume = container(|container| {
@@ -237,7 +237,7 @@ mod tests {
         assert!(
             check(&swarm, "w2", None)
                 .unwrap_err()
-                .contains("w1 has the address")
+                .contains("w1 shares the address")
         );
     }
 }

@@ -20,7 +20,7 @@ pub(crate) async fn say(
 ) -> Result<()> {
     if managers.is_empty() {
         return Err(Error::unavailable("no other manager of the swarm is known")
-            .hint("join again with the address of a manager that runs"));
+            .hint("join again with the address of a running manager"));
     }
     loop {
         let mut failures = Vec::new();
@@ -33,7 +33,7 @@ pub(crate) async fn say(
         }
         if Instant::now() + ROUND_PAUSE >= deadline {
             return Err(Error::unavailable(format!(
-                "no manager of the swarm answered: {}",
+                "no manager of the swarm responded: {}",
                 failures.join("; ")
             )));
         }
@@ -65,9 +65,9 @@ pub(crate) async fn look_up(
             Ok(Ok(Object {
                 object: Some(object::Object::Node(node)),
             })) => return Ok(node),
-            Ok(Ok(_)) => last = Error::internal(format!("{addr} sent no node")),
+            Ok(Ok(_)) => last = Error::internal(format!("the response from {addr} contains no node")),
             Ok(Err(error)) => last = error,
-            Err(_) => last = Error::unavailable(format!("{addr} did not answer in time")),
+            Err(_) => last = Error::unavailable(format!("request to {addr} timed out")),
         }
     }
     Err(last)

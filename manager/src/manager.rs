@@ -118,7 +118,7 @@ impl Manager {
         let listener = host::listen(config.listen).map_err(|e| {
             Error::precondition(format!("cannot listen on {}: {e}", config.listen))
                 .at("listen-addr")
-                .hint("is another daemon using the port? --listen-addr names another one")
+                .hint("is another daemon using the port? Choose another with --listen-addr")
         })?;
         let mut raft = consensus::Config::new(
             config.dir.clone(),
@@ -258,8 +258,8 @@ impl Manager {
                     self.config.advertise_addr
                 ))
                 .hint(
-                    "the leader has to reach this host at that address: --advertise-addr names \
-                     another one",
+                    "the leader must be able to reach this host at that address: set a different \
+                     one with --advertise-addr",
                 ));
             }
             tokio::time::sleep(LOOK_PAUSE).await;
@@ -404,8 +404,8 @@ impl Manager {
         let cut_off = level::behind(&world, &levels, world.level());
         if !cut_off.is_empty() {
             info.warnings.push(format!(
-                "managers of an older version get no changes of the swarm until they are upgraded: \
-                 {}",
+                "managers running an older version receive no swarm updates until they are \
+                 upgraded: {}",
                 cut_off.join(", ")
             ));
         }
@@ -443,7 +443,7 @@ impl Manager {
             return;
         }
         if let Err(error) = self.consensus.transfer_away(deadline).await {
-            tracing::info!(%error, "stopping without a transfer of the leadership");
+            tracing::info!(%error, "stopping without transferring leadership");
         }
         // Stays a follower for a moment, because its disk counts towards the new leader's first
         // commits, which then need not wait for the slowest one, and callers are told who leads.

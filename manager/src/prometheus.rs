@@ -49,7 +49,7 @@ struct Data {
 impl Server {
     /// Returns the server that a service's spec names, with its secret and its CA config.
     pub fn of(world: &World, measure: &PrometheusMeasure) -> Result<Self, String> {
-        let missing = |kind, name: &str| format!("Prometheus: there is no {kind} {name}");
+        let missing = |kind, name: &str| format!("Prometheus: {kind} {name} not found");
         let secret = match measure.secret.as_str() {
             "" => None,
             name => {
@@ -80,7 +80,7 @@ impl Server {
     /// operators.
     pub async fn ask(&self, query: &str) -> Result<f64, String> {
         let answer = tokio::time::timeout(TIMEOUT, self.asked(query)).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("has not answered within {TIMEOUT:?}")));
+        let answer = answer.unwrap_or_else(|_| Err(format!("did not respond within {TIMEOUT:?}")));
         answer.map_err(|why| format!("Prometheus at {} {why}", self.url))
     }
 
@@ -88,7 +88,7 @@ impl Server {
         let query: String = query.bytes().map(escaped).collect();
         let url = self.url.trim_end_matches('/');
         let uri = format!("{url}/api/v1/query?query={query}");
-        let uri: Uri = uri.parse().map_err(|_| "is no URL".to_owned())?;
+        let uri: Uri = uri.parse().map_err(|_| "is not a valid URL".to_owned())?;
         let is_https = uri.scheme_str() == Some("https");
         let host = uri.host().unwrap_or_default();
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
@@ -127,7 +127,7 @@ fn authorization(user: &str, secret: &[u8]) -> Result<HeaderValue, String> {
         }
     };
     let value = HeaderValue::from_bytes(&text);
-    let mut value = value.map_err(|_| "Prometheus: the token is more than one line".to_owned())?;
+    let mut value = value.map_err(|_| "Prometheus: the token must be a single line".to_owned())?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -146,7 +146,7 @@ async fn exchange(
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
         let body = body
             .await
-            .map_err(|error| format!("does not answer in full: {error}"))?;
+            .map_err(|error| format!("sent an incomplete response: {error}"))?;
         read(status, &body.to_bytes())
     };
     // Ignores the connection's own result, because `exchange` reports its errors, too.
@@ -167,16 +167,17 @@ pub(crate) fn escaped(byte: u8) -> String {
 fn read(status: StatusCode, body: &[u8]) -> Result<f64, String> {
     if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
         return Err(format!(
-            "refuses access ({status}): is the secret right, and is it a token or a user's?"
+            "denied access ({status}): check the secret, and whether it is a token or a user's \
+             password"
         ));
     }
     let Ok(answer) = serde_json::from_slice::<Answer>(body) else {
         return Err(format!(
-            "answers something else ({status}): is it Prometheus?"
+            "sent an unexpected response ({status}): is it a Prometheus server?"
         ));
     };
     if answer.status != "success" {
-        return Err(format!("refuses the query: {}", answer.error));
+        return Err(format!("rejected the query: {}", answer.error));
     }
     let sample = match answer.data.result_type.as_str() {
         "scalar" => Some(&answer.data.result),
@@ -186,17 +187,17 @@ fn read(status: StatusCode, body: &[u8]) -> Result<f64, String> {
             Some(many) => {
                 let count = many.len();
                 return Err(format!(
-                    "answers {count} series: sum() makes them one number"
+                    "returned {count} series: use sum() to combine them into one number"
                 ));
             }
             None => None,
         },
-        other => return Err(format!("answers a {other}, not a number")),
+        other => return Err(format!("returned a {other}, not a number")),
     };
     let text = sample.and_then(|sample| sample.get(1)?.as_str());
     let number = text.and_then(|text| text.parse::<f64>().ok());
     let number = number.filter(|number| number.is_finite());
-    number.ok_or_else(|| "answers no number".to_owned())
+    number.ok_or_else(|| "did not return a number".to_owned())
 }
 
 #[cfg(test)]
@@ -283,7 +284,7 @@ mod tests {
         for (name, is_expired, is_known, expected) in [
             ("127.0.0.1", false, true, "Ok(42.5)"),
             ("127.0.0.1", false, false, "self-signed"),
-            ("prom.internal", false, true, "and not for 127.0.0.1"),
+            ("prom.internal", false, true, ", not 127.0.0.1"),
             ("127.0.0.1", true, true, "expired at 2020-02-01T00:00:00Z"),
         ] {
             let (tls, own) = https::tests::self_signed(name, is_expired);
@@ -301,7 +302,7 @@ mod tests {
     #[tokio::test]
     async fn a_wrong_certificate_is_said_by_name() {
         for (name, is_expired, is_known, why) in [
-            ("127.0.0.1", false, false, "of an unknown authority"),
+            ("127.0.0.1", false, false, "by an unknown authority"),
             ("prom.internal", false, true, "prom.internal"),
             ("127.0.0.1", true, true, "expired at 2020-02-01T00:00:00Z"),
         ] {
@@ -324,7 +325,7 @@ mod tests {
             .await
             .unwrap_err();
         assert!(
-            error.contains("TLS") || error.contains("authorities"),
+            error.contains("TLS") || error.contains("no CA certificates"),
             "{error}"
         );
         let empty = Server {
@@ -347,17 +348,17 @@ mod tests {
             ),
             (
                 r#"{"status":"success","data":{"resultType":"vector","result":[{},{}]}}"#,
-                "answers 2 series",
+                "returned 2 series",
             ),
             (
                 r#"{"status":"error","error":"parse error"}"#,
-                "refuses the query: parse error",
+                "rejected the query: parse error",
             ),
             (
                 r#"{"status":"success","data":{"resultType":"scalar","result":[1,"NaN"]}}"#,
-                "answers no number",
+                "did not return a number",
             ),
-            ("<html>", "is it Prometheus?"),
+            ("<html>", "is it a Prometheus server?"),
         ];
         for (body, why) in cases {
             let (addr, _asked) = server(body, None).await;

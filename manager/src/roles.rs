@@ -55,13 +55,13 @@ pub(crate) async fn follow(
                     continue;
                 };
                 if failed.contains(&repair) {
-                    tracing::debug!(%error, ?repair, "cannot adapt the Raft membership yet");
+                    tracing::debug!(%error, ?repair, "cannot update the Raft membership yet");
                     continue;
                 }
                 tracing::warn!(
                     %error,
                     ?repair,
-                    "cannot adapt the Raft membership yet; trying again"
+                    "cannot update the Raft membership yet; trying again"
                 );
                 failed.push(repair);
             }

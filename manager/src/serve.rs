@@ -85,6 +85,6 @@ async fn one(
         .serve_with_incoming_shutdown(incoming, shutdown.cancelled_owned())
         .await;
     if let Err(error) = served {
-        tracing::error!(%error, "the cluster's listener failed");
+        tracing::error!(%error, "the cluster listener failed");
     }
 }

@@ -88,7 +88,7 @@ impl Writer {
             self.handle(messages);
         });
         if let Err(error) = started {
-            tracing::error!(%error, "no audit log is written");
+            tracing::error!(%error, "audit logging is disabled");
         }
     }
 
@@ -109,7 +109,7 @@ impl Writer {
             let manager = records.first().map(|record| record.manager.clone());
             records.push(self.completed(AuditRecord {
                 action: "audit".to_owned(),
-                refused: format!("{lost} records were lost: there were too many at once"),
+                refused: format!("{lost} records were dropped: too many arrived at once"),
                 manager: manager.unwrap_or_default(),
                 ..AuditRecord::default()
             }));
@@ -171,7 +171,7 @@ impl Writer {
             && !self.is_failing
         {
             let dir = dir.display();
-            tracing::error!(%error, %dir, "the audit log cannot be written: records are missing");
+            tracing::error!(%error, %dir, "cannot write the audit log: records are being lost");
         }
         self.is_failing = written.is_err();
         if written.is_err() {
@@ -285,7 +285,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<AuditRecord>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => {
             return Err(Error::internal(format!(
-                "the audit log cannot be read: {}: {error}",
+                "cannot read the audit log: {}: {error}",
                 path.display()
             )));
         }

@@ -21,7 +21,7 @@ impl Filter {
         for AuditFilter { key, value } in asked {
             if !KEYS.contains(&key.as_str()) {
                 return Err(Error::invalid("filters", format!("invalid filter '{key}'"))
-                    .hint(format!("it can be {}", KEYS.join(", "))));
+                    .hint(format!("valid filters: {}", KEYS.join(", "))));
             }
             values.entry(key.clone()).or_default().push(value.clone());
         }

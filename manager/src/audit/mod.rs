@@ -147,7 +147,7 @@ impl AuditLog {
             for path in disk::segments(self.0.dir.as_deref(), since_ns) {
                 let records = host::spawn_blocking(move || disk::read(&path)).await;
                 let records = records
-                    .map_err(|error| Error::internal(format!("the log was not read: {error}")))??;
+                    .map_err(|error| Error::internal(format!("failed to read the audit log: {error}")))??;
                 let new = records
                     .into_iter()
                     .filter(|record| record.at_ns >= since_ns);

@@ -32,7 +32,7 @@ impl AuditLog {
         let others = others.map(|node| async move {
             let answer = tokio::time::timeout(BEGIN_TIMEOUT, self.ask(node, request)).await;
             let answer = answer
-                .unwrap_or_else(|_| Err(Error::new(Code::Timeout, "it does not answer in time")));
+                .unwrap_or_else(|_| Err(Error::new(Code::Timeout, "the request timed out")));
             let failed = |error| stream::iter([Err(error)]).boxed();
             (node_name(node).to_owned(), answer.unwrap_or_else(failed))
         });

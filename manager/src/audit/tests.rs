@@ -84,7 +84,7 @@ async fn a_newest_file_that_cannot_be_read_does_not_stop_the_log() {
     // Answers once the record is written.
     let told = log.records(0, false, Filter::default()).next().await;
     let error = told.unwrap().unwrap_err();
-    assert!(error.message.contains("cannot be read"), "{error}");
+    assert!(error.message.contains("cannot read"), "{error}");
     let [_, begun] = disk::segments(Some(dir.path()), 0).try_into().unwrap();
     let [written] = disk::read(&begun).unwrap().try_into().unwrap();
     assert_eq!(written.action, "one");
@@ -144,7 +144,7 @@ async fn no_call_waits_for_a_log_that_is_not_written_in_time() {
     }
     assert_eq!(all.len(), QUEUE_MAX + 1);
     let lost = all.iter().find(|record| record.action == "audit").unwrap();
-    let expected = "7 records were lost: there were too many at once";
+    let expected = "7 records were dropped: too many arrived at once";
     assert_eq!(lost.refused, expected);
 }
 

@@ -172,7 +172,7 @@ impl Core {
                 Err(error) => stopped(&error).message,
             };
             if std::mem::take(&mut is_first) {
-                tracing::warn!(error, "cannot store whether this manager may vote yet");
+                tracing::warn!(error, "cannot persist this manager's voting eligibility");
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -202,14 +202,14 @@ async fn end_abstentions(core: &Core) {
     let mut abstains = core.eligibility.watch();
     while abstains.wait_for(|abstains| *abstains).await.is_ok() {
         tracing::warn!(
-            "this manager has lost writes that it acknowledged, as after a damaged log or a \
-             restored disk: it does not vote until it has caught up with the leader"
+            "this manager has lost acknowledged writes (damaged log or restored disk?): it will \
+             not vote until it has caught up with the leader"
         );
         core.persist(Store::record_lost_writes).await;
         core.catch_up().await;
         core.persist(Store::confirm_caught_up).await;
         core.eligibility.abstains.send_replace(false);
-        tracing::info!("this manager has caught up and votes again");
+        tracing::info!("this manager has caught up and is voting again");
     }
 }
 

@@ -111,7 +111,7 @@ pub(super) fn entry_in(entry: RaftEntry) -> io::Result<Entry> {
         .log_id
         .as_ref()
         .map(log_id_in)
-        .ok_or_else(|| malformed("a log entry without its place in the log"))?;
+        .ok_or_else(|| malformed("log entry has no log id"))?;
     let payload = match entry.payload {
         None => EntryPayload::Blank,
         Some(raft_entry::Payload::Transaction(bytes)) => EntryPayload::Normal(Proposal(bytes)),
@@ -171,7 +171,7 @@ pub(super) fn appended_in(answer: &RaftAppended) -> io::Result<AppendResult> {
         Some(raft_appended::Result::HigherVote(vote)) => {
             Ok(Err(StreamAppendError::HigherVote(vote_in(vote))))
         }
-        None => Err(malformed("an append's answer that says nothing")),
+        None => Err(malformed("append response has no result")),
     }
 }
 
@@ -193,7 +193,7 @@ pub(super) fn header_in(header: RaftSnapshotHeader) -> io::Result<SnapshotMeta> 
 
 pub(super) fn required_vote(vote: Option<&RaftVote>) -> io::Result<Vote> {
     vote.map(vote_in)
-        .ok_or_else(|| malformed("a message without a vote"))
+        .ok_or_else(|| malformed("message has no vote"))
 }
 
 pub(super) fn malformed(what: impl Into<String>) -> io::Error {

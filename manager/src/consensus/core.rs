@@ -131,7 +131,7 @@ impl Core {
 
 pub(super) fn stopped(error: &dyn std::fmt::Display) -> Error {
     Error::unavailable(format!("consensus has stopped on this manager: {error}"))
-        .hint("see the daemon's log; the other managers go on without it")
+        .hint("see the daemon's log; the other managers continue without it")
 }
 
 /// Whether `those` are a majority in each voter set of the (joint) membership.

@@ -155,7 +155,7 @@ fn publish_fatal(core: &Core, fatal: &Fatal<TypeConfig>) {
         )),
     };
     let error =
-        error.hint("make room on the disk or repair it; the manager then resumes by itself");
+        error.hint("free up disk space or repair the disk; the manager then resumes automatically");
     core.fatal.send_if_modified(|old| {
         let first = old.is_none();
         if first {

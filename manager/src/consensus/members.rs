@@ -93,7 +93,7 @@ impl Core {
         change: Change,
         deadline: Instant,
     ) -> Result<()> {
-        let mut last = Error::unavailable("no manager leads at the moment");
+        let mut last = Error::unavailable("the swarm currently has no leader");
         loop {
             let led = self
                 .led(deadline, |l| l.is_self || l.leader.is_some())
@@ -157,14 +157,14 @@ impl Core {
                 // This manager transfers its leadership first; the successor then removes it.
                 self.refuse_quorum_loss(&self.group().await?, *raft_id)?;
                 self.transfer_away(deadline).await?;
-                return Err(Error::unavailable("another manager leads and has to do it"));
+                return Err(Error::unavailable("only the leader can change the membership"));
             }
             Change::Remove(_) => {}
         }
         let busy = || {
             Error::new(
                 Code::Timeout,
-                "another change of the managers takes too long",
+                "timed out waiting for another membership change",
             )
             .hint("a majority of the managers must be reachable: see `skep node ls`")
         };
@@ -240,31 +240,30 @@ impl Core {
             ))
             .at("advertise_addr")
             .hint(
-                "give an --advertise-addr that the other managers can reach, and open its port \
-                 there",
+                "use an --advertise-addr that the other managers can reach, and open its port",
             )
         };
         let mut client = self.peers.dial(&member.addr);
         let hello = tokio::time::timeout(DIAL_BACK_TIMEOUT, client.hello(RaftHelloRequest {}));
         let answer = hello
             .await
-            .map_err(|_| unreachable(format!("no answer within {DIAL_BACK_TIMEOUT:?}")))?
+            .map_err(|_| unreachable(format!("no response within {DIAL_BACK_TIMEOUT:?}")))?
             .map_err(|status| unreachable(status.message().to_owned()))?
             .into_inner();
         if answer.raft_id != raft_id || answer.node_id != member.node_id {
             return Err(unreachable(format!(
-                "node {} answers there",
+                "that address belongs to node {}",
                 answer.node_id
             )));
         }
         let needed = self.published.world.load().level();
         if answer.level.max(1) < needed {
             return Err(Error::precondition(format!(
-                "the new manager at {} runs an older version of Skep, which does not know the \
-                 state's level {needed}",
+                "the new manager at {} runs an older version of Skep that does not support state \
+                 level {needed}",
                 member.addr
             ))
-            .hint("install the version of the other managers there, then try again"));
+            .hint("install the same version as on the other managers, then try again"));
         }
         Ok(())
     }
@@ -281,7 +280,7 @@ impl Core {
                             return Ok(());
                         }
                         _ if now.replication.is_none() => {
-                            return Err(Error::unavailable("this manager does not lead any more"));
+                            return Err(Error::unavailable("this manager is no longer the leader"));
                         }
                         _ => {}
                     }
@@ -301,7 +300,7 @@ impl Core {
                         member.addr
                     ),
                 )
-                .hint("it goes on catching up: try again in a while"))
+                .hint("it is still catching up: try again later"))
             })
     }
 
@@ -314,7 +313,7 @@ impl Core {
         if stay.is_empty() {
             return Err(
                 Error::precondition("the last manager cannot leave the swarm")
-                    .hint("`skep swarm leave --force` ends the swarm"),
+                    .hint("`skep swarm leave --force` dissolves the swarm"),
             );
         }
         let problems = self.problems();
@@ -323,11 +322,12 @@ impl Core {
             return Ok(());
         }
         Err(Error::precondition(format!(
-            "without this manager the swarm would lose its quorum: of the {} managers that stay, \
+            "removing this manager would break the quorum: of the {} remaining managers, \
              {healthy} can be reached and are healthy",
             stay.len(),
         ))
-        .hint("bring the other managers back (`skep explain` says what is wrong with them), or promote others with `skep node promote`, and try again"))
+        .hint("bring the other managers back (`skep explain` shows what is wrong with them), or \
+             promote others with `skep node promote`, and try again"))
     }
 
     /// Transfers the leadership to the healthy voter with the longest log. Returns once this
@@ -341,12 +341,12 @@ impl Core {
             return match self.group().await?.voter_ids().count() {
                 0 | 1 => Ok(()),
                 _ => Err(Error::precondition(
-                    "no other manager is reachable and healthy to take over the leadership",
+                    "cannot transfer leadership: no other manager is reachable and healthy",
                 )),
             };
         };
         let (me, vote) = (self.me.raft_id, self.vote().await?);
-        tracing::info!(successor, "transferring the leadership");
+        tracing::info!(successor, "transferring leadership");
         self.raft
             .trigger()
             .transfer_leader(successor)
@@ -363,7 +363,7 @@ impl Core {
             self.resign(vote).await?;
             return Err(Error::new(
                 Code::Timeout,
-                "the other managers did not take over in time",
+                "timed out waiting for another manager to take over",
             ));
         };
         let begun = Instant::now();
@@ -374,7 +374,7 @@ impl Core {
             term = now.term,
             ready = ready.is_ok(),
             after = ?begun.elapsed(),
-            "handed over"
+            "leadership transferred"
         );
         Ok(())
     }
@@ -423,7 +423,7 @@ impl Core {
             Ok(answer) => Ok(answer.map(|_| ())?),
             Err(_) => Err(Error::new(
                 Code::Timeout,
-                "the leader did not answer in time",
+                "timed out waiting for the leader",
             )),
         }
     }
@@ -445,12 +445,12 @@ pub(super) async fn finish_interrupted(core: Arc<Core>) {
             let Some(voters) = core.voters_to_settle_on() else {
                 return Ok(());
             };
-            tracing::info!(?voters, "finishing an interrupted change of the managers");
+            tracing::info!(?voters, "finishing an interrupted membership change");
             let change = ChangeMembers::ReplaceAllVoters(voters);
             changed(core.raft.change_membership(change, false).await)
         };
         if let Ok(Err(error)) = tokio::time::timeout(FINISH_TIMEOUT, finish).await {
-            tracing::debug!(%error, "the change of the managers is not finished yet");
+            tracing::debug!(%error, "membership change is not finished yet");
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
@@ -466,12 +466,12 @@ fn changed<T>(result: Result<T, WriteError>) -> Result<()> {
                     Error::new(Code::OutOfSequence, error.to_string())
                 }
                 other => Error::internal(format!(
-                    "this change of the managers is not possible: {other}"
+                    "invalid membership change: {other}"
                 )),
             })
         }
         Err(RaftError::APIError(error)) => Err(Error::unavailable(format!(
-            "the leader changed before the managers did: {error}"
+            "the leader changed during the membership change: {error}"
         ))),
         Err(RaftError::Fatal(fatal)) => Err(stopped(&fatal)),
     }

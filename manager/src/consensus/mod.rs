@@ -81,7 +81,7 @@ pub struct Consensus {
 }
 
 /// A submitted transaction. Dropping it does not cancel the transaction.
-#[must_use = "the outcome is known only once this was awaited"]
+#[must_use = "the outcome is unknown until this is awaited"]
 pub struct Proposed(BoxFuture<'static, Result<Arc<Applied>>>);
 
 impl Proposed {
@@ -114,8 +114,8 @@ impl Consensus {
         {
             Ok(()) => {}
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
-                return Err(Error::precondition("this node is in a swarm already")
-                    .hint("`skep swarm leave` first"));
+                return Err(Error::precondition("this node is already part of a swarm")
+                    .hint("run `skep swarm leave` first"));
             }
             Err(RaftError::APIError(error)) => return Err(Error::internal(error.to_string())),
             Err(RaftError::Fatal(fatal)) => return Err(stopped(&fatal)),
@@ -175,15 +175,15 @@ impl Consensus {
                 Ok(Ok(done)) => {
                     commits.took(start.elapsed());
                     let Response { applied } = done.data;
-                    applied.ok_or_else(|| Error::internal("an entry without a transaction"))
+                    applied.ok_or_else(|| Error::internal("log entry has no transaction"))
                 }
                 Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(Error::unavailable(
-                    "this manager does not lead any more; nothing was proposed",
+                    "this manager is no longer the leader; nothing was proposed",
                 )),
                 Ok(Err(error)) => Err(Error::unavailable(format!(
-                    "the leader changed before the change was known to be kept: {error}"
+                    "the leader changed before the commit was confirmed: {error}"
                 ))),
-                Err(_) => Err(stopped(&"while the change was on its way")),
+                Err(_) => Err(stopped(&"the change was still in flight")),
             }
         })))
     }
@@ -285,8 +285,8 @@ impl Consensus {
             .await
             .map_err(|error| stopped(&error))?
             .map_err(|error| {
-                Error::internal(format!("the store could not be sealed anew: {error}"))
-                    .hint("make room on the disk; it is tried again when the manager starts")
+                Error::internal(format!("failed to re-encrypt the store: {error}"))
+                    .hint("free up disk space; re-encryption is retried when the manager starts")
             })
     }
 

@@ -71,9 +71,9 @@ pub(super) async fn hand_over_if_unhealthy(core: Arc<Core>) {
         if !is_quorum(group.membership(), |id| !problems.contains_key(&id)) {
             continue;
         }
-        tracing::warn!(problem, "this leader is not healthy: handing over");
+        tracing::warn!(problem, "this leader is unhealthy: transferring leadership");
         if let Err(error) = core.transfer_away(Instant::now() + HANDOVER_TIMEOUT).await {
-            tracing::info!(%error, "the handover was not confirmed");
+            tracing::info!(%error, "leadership transfer was not confirmed");
         }
         tokio::time::sleep(HANDOVER_PAUSE).await;
         own.mark_changed();

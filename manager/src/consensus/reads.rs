@@ -57,9 +57,10 @@ pub(super) async fn read(queue: &mpsc::Sender<Reader>, deadline: Instant) -> Res
 fn late() -> Error {
     Error::new(
         Code::Unavailable,
-        "no leader confirmed the newest state in time",
+        "timed out waiting for a leader to confirm the latest state",
     )
-    .hint("`skep node ls` on any manager shows which managers are reachable; a majority must be")
+    .hint("a majority of the managers must be reachable; `skep node ls` on any manager shows which \
+         are")
 }
 
 /// Runs one leadership check at a time for the queued reads, until consensus stops.
@@ -118,7 +119,7 @@ impl Core {
     async fn read_index(&self) -> Result<LogId> {
         let leader = self.leadership.borrow().leader.clone();
         let Some(leader) = leader else {
-            return Err(Error::unavailable("no manager leads at the moment"));
+            return Err(Error::unavailable("the swarm currently has no leader"));
         };
         if leader.raft_id == self.me.raft_id {
             return self.read_index_here(None).await;
@@ -150,7 +151,7 @@ impl Core {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(*read.log_id()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
-                Err(Error::unavailable("this manager does not lead any more"))
+                Err(Error::unavailable("this manager is no longer the leader"))
             }
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(
                 Error::unavailable("the leader cannot reach a majority of the managers"),
@@ -166,6 +167,6 @@ fn unreached(status: tonic::Status) -> Error {
     let error = Error::from(status);
     match error.code() {
         Code::Permission => error,
-        _ => Error::unavailable(format!("the leader does not answer: {error}")),
+        _ => Error::unavailable(format!("the leader is not responding: {error}")),
     }
 }

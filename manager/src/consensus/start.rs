@@ -178,12 +178,12 @@ fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config
     let mut opened = store::open(&config.dir, config.keys.clone(), published.clone(), force)?;
     let failed = |what: &str, error: io::Error| {
         Error::internal(format!("cannot {what}: {error}"))
-            .hint("make room on the disk or repair it, then start again")
+            .hint("free up disk space or repair the disk, then start again")
     };
     config.raft_id = opened
         .store
         .identity(config.raft_id)
-        .map_err(|error| failed("give this manager its name", error))?;
+        .map_err(|error| failed("store this manager's Raft id", error))?;
     if force {
         let me = Member {
             node_id: config.node_id.clone(),
@@ -194,7 +194,7 @@ fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config
         opened
             .store
             .force_alone(config.raft_id, me, reported.unwrap_or(0))
-            .map_err(|error| failed("make a cluster of this manager alone", error))?;
+            .map_err(|error| failed("force a new single-manager cluster", error))?;
         opened.lost_writes = false;
     }
     Ok((opened, config))

@@ -126,7 +126,7 @@ async fn replace(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> boo
     if recent.len() >= RATE_MAX {
         tracing::warn!(
             leader,
-            "leaders fail repeatedly: waiting for the election timeout instead of a fast takeover"
+            "repeated leader failures: waiting for the election timeout instead of a fast takeover"
         );
         return true;
     }
@@ -135,12 +135,12 @@ async fn replace(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> boo
         leader,
         term = vote.leader_id.term,
         asking = ?started.elapsed(),
-        "the leader's process has ended: starting an election"
+        "the leader's process has exited: starting an election"
     );
     let request = TransferLeaderRequest::new(vote, me, last);
     match core.raft.handle_transfer_leader(request).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::info!(%error, "another election came first"),
+        Ok(Err(error)) => tracing::info!(%error, "another election has already started"),
         Err(error) => tracing::warn!(%error, "cannot start an election"),
     }
     true

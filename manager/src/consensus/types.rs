@@ -61,7 +61,8 @@ impl Proposal {
             return Err(Error::new(
                 Code::Exhausted,
                 format!(
-                    "the change is too large: {length} bytes, at most {PROPOSAL_BYTES_MAX} fit into one"
+                    "the change is too large: {length} bytes; at most {PROPOSAL_BYTES_MAX} are \
+                     allowed"
                 ),
             )
             .hint("split the request, or make the specs in it smaller"));

@@ -26,7 +26,7 @@ pub(crate) fn parts(
 ) -> Result<impl Stream<Item = Result<BackupPart>>> {
     let cluster = world
         .cluster()
-        .ok_or_else(|| Error::precondition("this swarm has not been founded yet"))?;
+        .ok_or_else(|| Error::precondition("this swarm has not been initialised yet"))?;
     let head = BackupHead {
         cluster_id: cluster.id().to_owned(),
         version: world.version(),

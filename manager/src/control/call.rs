@@ -86,7 +86,7 @@ impl Call {
     /// Takes over the rights of the context for which another manager forwards a write.
     pub fn on_behalf(&mut self, world: &World, asker: &Asker) -> Result<()> {
         let role = PeerRole::of_context(asker.role())
-            .ok_or_else(|| Error::invalid("asker.role", "is none that this version knows"))?;
+            .ok_or_else(|| Error::invalid("asker.role", "is not supported by this version"))?;
         let Caller::Certified(_, from) = &self.caller else {
             return Ok(());
         };
@@ -106,7 +106,7 @@ impl Call {
             return Ok(());
         }
         Err(Error::permission(
-            "only the managers themselves may say this",
+            "only managers may send this request",
         ))
     }
 }
@@ -181,7 +181,7 @@ fn timeout(metadata: &MetadataMap) -> Result<Duration> {
     let asked = value.to_str().ok().and_then(parse_timeout).ok_or_else(|| {
         Error::invalid(
             "grpc-timeout",
-            "is not a number of up to 8 digits and a unit",
+            "must be a number of up to 8 digits followed by a unit",
         )
     })?;
     let asked = asked.min(TIMEOUT_MAX);

@@ -46,12 +46,12 @@ fn must_have<'a>(
     names.dedup();
     let error = Error::new(
         Code::NotFound,
-        format!("{owner} has no container {wanted} beside its main one"),
+        format!("{owner} has no sidecar or init container named {wanted}"),
     );
     Err(error.hint(match names.is_empty() {
-        true => "leave the name out: it has no other container".to_owned(),
+        true => "omit the name: it has only its main container".to_owned(),
         false => format!(
-            "it has {}; without a name, the main one is meant",
+            "it has {}; omit the name for the main container",
             names.join(", ")
         ),
     }))

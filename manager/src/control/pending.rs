@@ -63,6 +63,7 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.write("the connection ended before the node's answer: it may have been carried out");
+        self.write("the connection closed before the node responded: the request may have been carried \
+             out");
     }
 }

@@ -38,8 +38,8 @@ impl Places {
     pub fn take(&self, caller: &Caller) -> Result<Place> {
         let (max, what) = (self.max, self.what);
         let full = |who: &str, has: usize| {
-            let message = format!("{who} has {has} {what} open already, and no more are served");
-            Error::new(Code::Exhausted, message).hint("end some, or ask another manager")
+            let message = format!("{who} already has {has} {what} open, which is the limit");
+            Error::new(Code::Exhausted, message).hint("close some, or try another manager")
         };
         let share = match caller {
             // Managers and the local socket forward the calls of others.
@@ -81,11 +81,11 @@ mod tests {
         );
         let mut open: Vec<Place> = (0..2).map(|_| places.take(&ann).unwrap()).collect();
         let refused = places.take(&ann).unwrap_err();
-        assert!(refused.message.contains("ann has 2 watches"), "{refused}");
+        assert!(refused.message.contains("ann already has 2 watches"), "{refused}");
         open.push(places.take(&bob).unwrap());
         let forwarded = places.take(&caller("m1", PeerRole::Manager)).unwrap();
         let refused = places.take(&bob).unwrap_err();
-        assert!(refused.message.contains("this manager has 4"), "{refused}");
+        assert!(refused.message.contains("this manager already has 4"), "{refused}");
         drop(forwarded);
         assert!(places.take(&bob).is_ok());
         assert!(places.take(&Caller::Local).is_ok());

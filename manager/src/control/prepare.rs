@@ -43,13 +43,13 @@ pub(super) fn admit(request: &mut WriteRequest, call: &Call, self_node_id: &str)
     if request.request_id.len() > REQUEST_ID_LEN_MAX {
         return Err(Error::invalid(
             "request_id",
-            format!("has more than {REQUEST_ID_LEN_MAX} characters"),
+            format!("must be at most {REQUEST_ID_LEN_MAX} characters"),
         ));
     }
     let verb = request
         .verb
         .as_mut()
-        .ok_or_else(|| Error::invalid("verb", "the request has no verb that this version knows"))?;
+        .ok_or_else(|| Error::invalid("verb", "the request has no operation that this version supports"))?;
     call.allow(verb)?;
     match verb {
         Verb::UpdateNode(verb) if verb.node == SELF => self_node_id.clone_into(&mut verb.node),

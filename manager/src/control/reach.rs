@@ -41,11 +41,11 @@ pub(super) async fn opened(mut requests: Streaming<ReachRequest>) -> Result<(Rea
     let first = tokio::time::timeout(FIRST_TIMEOUT, requests.message());
     let first = first
         .await
-        .map_err(|_| Error::new(Code::Timeout, "nothing was asked for"))??;
+        .map_err(|_| Error::new(Code::Timeout, "the request stream is empty"))??;
     let Some(reach_request::Item::Open(reach)) = first.and_then(|first| first.item) else {
         return Err(Error::invalid(
             "item",
-            "the first message says what is wanted",
+            "the first message must specify the operation",
         ));
     };
     let rest = requests.map(|request| request.map_err(Error::from));
@@ -66,7 +66,7 @@ pub(super) fn running<'a>(world: &'a World, reference: &str) -> Result<&'a Task>
             return first.ok_or_else(|| {
                 Error::precondition(format!("service {} has no running task", service.name()))
                     .on(format!("service {}", service.name()))
-                    .hint(format!("skep explain {} says why", service.name()))
+                    .hint(format!("skep explain {} shows why", service.name()))
             });
         }
         Err(error) => error,
@@ -145,7 +145,7 @@ pub(super) fn log(world: &World, caller: &Caller, task: &Task, reach: &Reach) {
         id,
         node,
         what = what(reach),
-        "a container is reached"
+        "container accessed"
     );
 }
 
@@ -173,10 +173,10 @@ pub(super) fn what(reach: &Reach) -> String {
         }
         Some(What::Attach(_)) => "attach".to_owned(),
         Some(What::ReadFiles(files)) => format!("read {}", files.path),
-        Some(What::WriteFiles(files)) => format!("write into {}", files.path),
+        Some(What::WriteFiles(files)) => format!("write to {}", files.path),
         Some(What::Processes(_)) => "list its processes".to_owned(),
         Some(What::Usage(_)) => "show its usage".to_owned(),
-        Some(What::Ways(ways)) => format!("try {} ways", ways.ways.len()),
+        Some(What::Ways(ways)) => format!("probe {} network paths", ways.ways.len()),
         Some(What::Ports(_)) => "list its image's ports".to_owned(),
         Some(What::Port(port)) => format!("connect to port {}", port.number),
         Some(What::Engine(_)) => "connect to its engine".to_owned(),
@@ -187,7 +187,7 @@ pub(super) fn what(reach: &Reach) -> String {
         Some(What::OfferVolume(_)) => "offer a volume to another node".to_owned(),
         Some(What::FetchVolume(_)) => "fetch a volume from another node".to_owned(),
         Some(What::ReadBackup(backup)) => format!("read the backup of volume {}", backup.volume),
-        Some(What::TryBackupDestination(_)) => "try the destination of backups".to_owned(),
+        Some(What::TryBackupDestination(_)) => "test the backup destination".to_owned(),
         None => "nothing".to_owned(),
     }
 }

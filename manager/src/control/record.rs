@@ -27,7 +27,7 @@ impl ControlService {
                 Code::Permission | Code::Timeout => error.to_string(),
                 Code::Precondition | Code::Exists | Code::Unsupported => error.message.clone(),
                 // Its message may quote arguments or variables.
-                Code::Invalid => "the request is not valid".to_owned(),
+                Code::Invalid => "the request is invalid".to_owned(),
                 _ => return,
             },
         };

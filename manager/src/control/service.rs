@@ -220,7 +220,7 @@ impl ControlService {
     /// Creates a service with the first free name of `names`. The leader may know that a name
     /// is taken when this manager's older world does not; then the next one is tried.
     async fn create_named(&self, mut names: Names, deadline: Instant) -> Result<WriteResponse> {
-        let mut taken = Error::new(Code::Exists, "every name that was invented is taken")
+        let mut taken = Error::new(Code::Exists, "all generated names are already in use")
             .at("name")
             .hint("give the service a name: --name NAME");
         while let Some(request) = names.next(&self.parts.follow.world()) {
@@ -250,8 +250,8 @@ impl ControlService {
         if leads {
             return Ok(());
         }
-        Err(Error::unavailable("this manager does not lead")
-            .hint("the manager that asked finds out who does"))
+        Err(Error::unavailable("this manager is not the leader")
+            .hint("the forwarding manager will look up the current leader"))
     }
 
     fn ending(&self, call: &Call) -> Ending {
@@ -276,10 +276,10 @@ fn too_long(objects: usize, bytes: usize) -> Error {
     Error::new(
         Code::Exhausted,
         format!(
-            "the list of {objects} objects has {megabytes} MB, and an answer has {most} at most"
+            "the list of {objects} objects is {megabytes} MB; the response limit is {most}"
         ),
     )
-    .hint("filter it, for example by a label or a part of the name")
+    .hint("filter it, for example by label or by part of the name")
 }
 
 #[tonic::async_trait]
@@ -446,7 +446,7 @@ impl Control for ControlService {
         &self,
         request: Request<Streaming<ReachRequest>>,
     ) -> Result<Response<Self::ReachStream>, Status> {
-        let call = self.call(&request, "Reach", "a way into containers")?;
+        let call = self.call(&request, "Reach", "container access")?;
         let slot = self.reached.take(&call.caller)?;
         let (reach, requests) = opened(request.into_inner()).await?;
         // The forwarding manager has chosen the task and adds its names.
@@ -468,7 +468,7 @@ impl Control for ControlService {
             .parts
             .ender
             .end(request.into_inner(), call.caller.remote());
-        let late = |_| Err(Error::new(Code::Timeout, "the network was not cut in time"));
+        let late = |_| Err(Error::new(Code::Timeout, "timed out waiting for the network partition"));
         let ended = tokio::time::timeout_at(call.deadline.into(), end).await;
         let ended = ended.unwrap_or_else(late);
         self.record_outcome(&call, "", ended.as_ref().err());
@@ -483,7 +483,7 @@ impl Control for ControlService {
         let call = self.call(&request, "CheckNetworks", "network check")?;
         let check = self.parts.networks.check(call.forwarded);
         let checked = tokio::time::timeout_at(call.deadline.into(), check).await;
-        let timeout = |_| Error::new(Code::Timeout, "no leader answered in time");
+        let timeout = |_| Error::new(Code::Timeout, "timed out waiting for a leader");
         Ok(Response::new(checked.map_err(timeout)??))
     }
 
@@ -491,7 +491,7 @@ impl Control for ControlService {
         let call = self.call(&request, "Load", "stats")?;
         let load = self.parts.loads.load(request.into_inner(), call.forwarded);
         let load = tokio::time::timeout_at(call.deadline.into(), load).await;
-        let timeout = |_| Error::new(Code::Timeout, "no leader answered in time");
+        let timeout = |_| Error::new(Code::Timeout, "timed out waiting for a leader");
         Ok(Response::new(load.map_err(timeout)??))
     }
 
@@ -517,13 +517,13 @@ impl Control for ControlService {
         let slot = self.backups.clone().try_acquire_owned().map_err(|_| {
             Error::new(
                 Code::Exhausted,
-                format!("this manager makes {BACKUPS_MAX} backups already"),
+                format!("this manager is already creating {BACKUPS_MAX} backups"),
             )
-            .hint("ask again in a moment, or another manager")
+            .hint("try again in a moment, or use another manager")
         })?;
         let world = self.fresh(&call).await?;
         let term = self.parts.follow.leadership().borrow().term;
-        tracing::info!(caller = ?call.caller, version = world.version(), "a backup is taken");
+        tracing::info!(caller = ?call.caller, version = world.version(), "creating a backup");
         self.record_read(&call, call.action, "");
         let parts = backup::parts(world, term, now_ns())?;
         Ok(Response::new(until(parts, self.ending(&call), slot)))

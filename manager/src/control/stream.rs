@@ -88,5 +88,5 @@ pub(super) fn until<T: Send + 'static>(
 
 /// Error of a manager that is shutting down; the caller can retry at another one.
 pub(super) fn stopping() -> Error {
-    Error::unavailable("this manager is shutting down").hint("ask again, at another manager")
+    Error::unavailable("this manager is shutting down").hint("try again on another manager")
 }

@@ -26,7 +26,7 @@ pub(super) fn subject(world: &World, reference: &str) -> Result<String> {
             let nodes = world.nodes().map(|node| resolve::node_name(node));
             let message = format!("no such service, task, node or stack: {reference}");
             Err(Error::new(Code::NotFound, message)
-                .hint("skep explain alone shows all that is wrong")
+                .hint("skep explain without arguments shows all problems")
                 .suggest(reference, services.chain(nodes)))
         }
     }

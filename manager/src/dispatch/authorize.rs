@@ -15,7 +15,7 @@ pub fn authorize(world: &World, caller: &Caller) -> Result<(Peer, String)> {
     let roles = [PeerRole::Worker, PeerRole::Manager];
     let peer = identity::authorize(world, caller, &roles)?;
     let Caller::Certified(_, remote) = caller else {
-        return Err(Error::permission("this call needs a node's certificate"));
+        return Err(Error::permission("this call requires a node certificate"));
     };
     Ok((peer.clone(), addr(world, &peer.node_id, *remote)))
 }

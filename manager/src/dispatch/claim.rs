@@ -57,7 +57,7 @@ impl Duplicate {
     pub fn warning(&self, now_ns: u64) -> Option<String> {
         self.is_recent(now_ns).then(|| {
             format!(
-                "a second host, at {}, has the same identity (a clone?) and is refused",
+                "a second host, at {}, has the same identity (a clone?) and was rejected",
                 self.addr
             )
         })
@@ -113,8 +113,8 @@ fn record(reign: &Reign, node_id: &str, member: &Member, addr: &str) {
             tracing::warn!(
                 node_id,
                 addr,
-                "refusing a second host with the same identity, probably a clone: run `skep swarm \
-                 leave` there, then join it as a node of its own"
+                "rejecting a second host with the same identity, probably a clone: run `skep \
+                 swarm leave` there, then join it as a new node"
             );
             let addr = addr.to_owned();
             *duplicate = Some(Duplicate { addr, seen_ns });

@@ -51,14 +51,14 @@ impl Ending {
             Self::Busy(back_in) => return Some(busy(*back_in)),
             Self::Denied(error) => return Some(retry_after(error.clone(), DENIED_PAUSE)),
             Self::Replaced => {
-                return Some(Status::aborted("this node began another session"));
+                return Some(Status::aborted("this node opened another session"));
             }
             Self::Removed => Error::permission("this node was removed from the swarm")
                 .hint("skep swarm leave --force, then join again with a new token"),
             Self::Silent => Error::unavailable(
                 "this node sent no heartbeat for longer than its grace period: open a new session",
             ),
-            Self::Slow => Error::unavailable("this node does not read from its session"),
+            Self::Slow => Error::unavailable("this node is not reading from its session"),
             Self::Refused(error) => error.clone(),
         };
         Some(error.into())
@@ -69,7 +69,7 @@ impl Ending {
 fn busy(back_in: Duration) -> Status {
     let error = Error::new(
         Code::Exhausted,
-        format!("very many workers begin a session at the moment: come back in {back_in:?}"),
+        format!("too many workers are opening sessions: retry in {back_in:?}"),
     );
     retry_after(error, back_in)
 }
@@ -86,9 +86,9 @@ pub fn not_leader(leadership: &Leadership) -> Status {
     let leader = leadership.leader.as_ref().filter(|_| !leadership.is_self);
     let error = match leader {
         Some(leader) => {
-            Error::unavailable(format!("this manager does not lead; {} does", leader.addr))
+            Error::unavailable(format!("this manager is not the leader; {} is", leader.addr))
         }
-        None => Error::unavailable("no manager is known to lead at the moment"),
+        None => Error::unavailable("no leader is currently known"),
     };
     let mut status = Status::from(error);
     if let Some(leader) = leader

@@ -78,7 +78,7 @@ impl Dispatcher {
         let ask = client.load(forward(request));
         match tokio::time::timeout(ANSWER_TIMEOUT, ask).await {
             Ok(answer) => Ok(answer?.into_inner()),
-            Err(_) => Err(Error::unavailable("the leader does not answer")),
+            Err(_) => Err(Error::unavailable("the leader is not responding")),
         }
     }
 }

@@ -77,7 +77,7 @@ impl Queued {
         let own_len = message.encoded_len();
         let len = shared.iter().fold(own_len, |len, more| len + more.len());
         let len = u32::try_from(len)
-            .map_err(|_| Status::out_of_range(format!("a message of {len} bytes is too long")))?;
+            .map_err(|_| Status::out_of_range(format!("message is too large: {len} bytes")))?;
         let mut own = BytesMut::with_capacity(PREFIX_LEN + own_len);
         own.put_u8(0);
         own.put_u32(len);

@@ -158,19 +158,19 @@ impl Plan {
             (
                 self.suspect,
                 NodeState::Suspect,
-                "its connection broke".to_owned(),
+                "connection lost".to_owned(),
             ),
             (self.spared, NodeState::Suspect, LEADER_IN_DOUBT.to_owned()),
             (self.left, NodeState::Down, LEFT.to_owned()),
             (
                 self.silent,
                 NodeState::Down,
-                format!("nothing heard of it for {grace:?}"),
+                format!("no heartbeat for {grace:?}"),
             ),
             (
                 self.sessionless,
                 NodeState::Down,
-                "it sends heartbeats but begins no session".to_owned(),
+                "it sends heartbeats but has not opened a session".to_owned(),
             ),
         ];
         let mut acted = !self.seen.is_empty();
@@ -196,7 +196,7 @@ async fn lost(reign: &Reign, node_ids: &[String], state: NodeState, message: &st
         awaited: false,
     });
     if let Err(error) = reign.write(verb, WRITE_TIMEOUT).await {
-        tracing::warn!(%error, ?state, "cannot commit that nodes are lost");
+        tracing::warn!(%error, ?state, "cannot mark nodes as lost");
         return;
     }
     if state == NodeState::Down {
@@ -217,6 +217,6 @@ async fn seen(reign: &Reign, node_id: &str) {
     };
     let verb = reign.node_seen(node_id, &session, Vec::new());
     if let Err(error) = reign.write(verb, WRITE_TIMEOUT).await {
-        tracing::warn!(%error, node_id, "cannot commit that a node is back");
+        tracing::warn!(%error, node_id, "cannot mark a node as ready again");
     }
 }

@@ -70,7 +70,7 @@ impl Orders {
         if orders.len() >= ORDERS_MAX {
             return Err(Error::new(
                 Code::Exhausted,
-                format!("{ORDERS_MAX} containers are being reached already"),
+                format!("{ORDERS_MAX} container connections are already being opened"),
             )
             .hint("try again in a moment"));
         }
@@ -94,7 +94,7 @@ pub(super) async fn meet(
     node_id: &str,
     mut responses: Streaming<ReachResponse>,
 ) -> Result<mpsc::Receiver<ReachRequest>> {
-    let nobody = || Error::new(Code::NotFound, "nobody waits for this call any more");
+    let nobody = || Error::new(Code::NotFound, "no client is waiting for this connection any more");
     let first = match tokio::time::timeout(FIRST_TIMEOUT, responses.message()).await {
         Ok(Ok(Some(first))) => first,
         Ok(Ok(None) | Err(_)) | Err(_) => return Err(nobody()),
@@ -134,7 +134,7 @@ impl Dispatcher {
         let responses = ControlClient::new(channel).reach(call).await;
         let responses = responses.map_err(|status| match status.details().is_empty() {
             // The call is not retried, because the command may already have run.
-            true => unsure("the connection to the leader broke"),
+            true => unsure("the connection to the leader was lost"),
             false => status.into(),
         });
         let responses = responses?.into_inner();
@@ -149,9 +149,9 @@ impl Dispatcher {
 fn unsure(why: &str) -> Error {
     Error::new(
         Code::Timeout,
-        format!("{why} while the container was reached"),
+        format!("{why} while connecting to the container"),
     )
-    .hint("it may have started: check, then try again")
+    .hint("the command may have started: check before trying again")
 }
 
 /// Tells the task's node to call back, and waits for the callback.
@@ -169,7 +169,7 @@ async fn order(reign: &Arc<Reign>, reach: &Reach) -> Result<Line> {
     let name = || world.node(node_id).map_or("", |n| n.hostname()).to_owned();
     let session = reign.roster.session(node_id).ok_or_else(|| {
         Error::unavailable(format!(
-            "node {} has no connection to the leader, and {what}",
+            "node {} is not connected to the leader, and {what}",
             name()
         ))
         .hint("skep node ls shows its state")
@@ -188,14 +188,14 @@ async fn order(reign: &Arc<Reign>, reach: &Reach) -> Result<Line> {
                 Ok(Ok(line)) => Ok(line),
                 Ok(Err(_)) | Err(_) => Err(Error::new(
                     Code::Timeout,
-                    format!("node {} did not answer within {CALL_TIMEOUT:?}", name()),
+                    format!("node {} did not respond within {CALL_TIMEOUT:?}", name()),
                 )
-                .hint("its daemon may be of an older version: skep node ls")),
+                .hint("its daemon may be an older version: see skep node ls")),
             },
         }
     } else {
         Err(Error::unavailable(format!(
-            "node {} does not read from its connection",
+            "node {} is not reading from its connection",
             name()
         )))
     };

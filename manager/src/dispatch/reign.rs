@@ -168,15 +168,15 @@ impl Reign {
                 .writes
                 .acquire()
                 .await
-                .map_err(|_| Error::unavailable("this manager no longer leads"))?;
+                .map_err(|_| Error::unavailable("this manager is no longer the leader"))?;
             let deadline = Instant::now() + timeout;
             self.shared.write.write(request, deadline).await
         };
         tokio::select! {
             biased;
-            () = self.token.cancelled() => Err(Error::unavailable("this manager no longer leads")),
+            () = self.token.cancelled() => Err(Error::unavailable("this manager is no longer the leader")),
             answer = tokio::time::timeout(timeout, attempt) => answer.unwrap_or_else(|_| {
-                Err(Error::unavailable(format!("nothing was committed within {timeout:?}")))
+                Err(Error::unavailable(format!("commit timed out after {timeout:?}")))
             }),
         }
     }
@@ -207,10 +207,10 @@ pub(super) async fn govern(shared: Arc<Shared>, current: watch::Sender<Option<Ar
         current.send_replace(Some(reign.clone()));
         let why = tokio::select! {
             () = shared.shutdown.cancelled() => "shutting down",
-            () = lost(&mut leadership, now.term) => "this manager no longer leads",
-            _ = tasks.join_next() => "a task ended",
+            () = lost(&mut leadership, now.term) => "this manager is no longer the leader",
+            _ = tasks.join_next() => "a background task exited",
         };
-        tracing::info!(term = now.term, why, "no longer dispatching");
+        tracing::info!(term = now.term, why, "dispatcher stopped");
         current.send_replace(None);
         reign.token.cancel();
         tasks.shutdown().await;

@@ -38,8 +38,8 @@ pub(super) async fn check(reign: &Reign, node_id: &str, hello: &Hello) -> Result
             );
         }
         return Err(Ending::Denied(Error::precondition(format!(
-            "it leads in the outdated term {}, and this node has seen term {}: `skep explain` on a \
-             manager names the way on",
+            "the leader is in outdated term {}, but this node has seen term {}: `skep explain` on \
+             a manager shows how to recover",
             reign.term, hello.term
         ))));
     }
@@ -55,8 +55,8 @@ pub(super) async fn check(reign: &Reign, node_id: &str, hello: &Hello) -> Result
             node_id,
             seen = hello.revision,
             version = newest,
-            "a node has seen a newer state: changes were lost, as after the restore of a disk or VM \
-             snapshot; its newer containers run on"
+            "a node has seen a newer state: changes were lost (restored disk or VM snapshot?); \
+             its newer containers keep running"
         );
     }
     Ok(())

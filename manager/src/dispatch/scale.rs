@@ -103,7 +103,7 @@ impl Scaling {
             (false, FAILURES_MAX.., _) => Some(self.fault.clone()),
             (false, _, Some(node)) => Some(format!(
                 "{} does not report its connections, so the service stays awake; upgrade Skep \
-                 there, or read its log",
+                 there, or check its log",
                 node_name(node)
             )),
             (true, 0, None) => Some(String::new()),
@@ -186,7 +186,7 @@ impl Reign {
         let name = service.name();
         match self.write(verb, WRITE_TIMEOUT).await {
             Ok(_) => tracing::info!(service = name, ?step, %cause, "scaling to zero"),
-            Err(error) => tracing::debug!(service = name, ?step, %error, "not scaled"),
+            Err(error) => tracing::debug!(service = name, ?step, %error, "scaling not applied"),
         }
     }
 
@@ -201,11 +201,11 @@ impl Reign {
         });
         let (name, from, to) = (service.name(), service.replicas(), replicas);
         match self.write(verb, WRITE_TIMEOUT).await {
-            Ok(_) if cause.is_empty() => tracing::info!(service = name, "load is known again"),
-            Ok(_) if from == to => tracing::warn!(service = name, %cause, "load is unknown"),
-            Ok(_) => tracing::info!(service = name, from, to, %cause, "scaled by load"),
+            Ok(_) if cause.is_empty() => tracing::info!(service = name, "load metrics are available again"),
+            Ok(_) if from == to => tracing::warn!(service = name, %cause, "load metrics are unavailable"),
+            Ok(_) => tracing::info!(service = name, from, to, %cause, "autoscaled a service"),
             // The service has changed, or this manager no longer leads. The next pass decides anew.
-            Err(error) => tracing::debug!(service = name, %error, "not scaled"),
+            Err(error) => tracing::debug!(service = name, %error, "scaling not applied"),
         }
     }
 }

@@ -86,7 +86,7 @@ async fn serve(
             message: Some(worker_message::Message::Hello(hello)),
         }))) => hello,
         Ok(Ok(Some(_))) => {
-            return Ending::Refused(Error::invalid("message", "a session begins with a hello"));
+            return Ending::Refused(Error::invalid("message", "a session must begin with a hello"));
         }
         Ok(Ok(None) | Err(_)) => return Ending::Gone,
         Err(_) => {
@@ -129,7 +129,7 @@ async fn serve(
         None => {
             return Ending::Refused(Error::new(
                 Code::Exhausted,
-                "this node begins sessions too often: wait a few seconds",
+                "this node is opening sessions too often: wait a few seconds",
             ));
         }
         Some(Some(older)) => older.end(Ending::Replaced),
@@ -198,7 +198,7 @@ impl Worker<'_> {
         tracing::info!(
             node_id = self.node_id,
             version = hello.version,
-            "session began"
+            "session started"
         );
         let version = match self.announce(hello).await {
             Ok(version) => version,
@@ -291,7 +291,7 @@ impl Worker<'_> {
                 }
                 Some(worker_message::Message::Goodbye(_)) => return Ending::Left,
                 Some(worker_message::Message::Hello(_)) => {
-                    return Ending::Refused(Error::invalid("message", "a session has one hello"));
+                    return Ending::Refused(Error::invalid("message", "unexpected second hello in a session"));
                 }
                 Some(worker_message::Message::Network(report)) => {
                     self.reign.has_tables(self.node_id, report.revision);

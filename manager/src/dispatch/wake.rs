@@ -93,7 +93,7 @@ impl Reign {
             ..ScaleByLoad::default()
         });
         if let Err(error) = self.write(verb, WRITE_TIMEOUT).await {
-            tracing::debug!(service = service.name(), %error, "a waiting time is not recorded");
+            tracing::debug!(service = service.name(), %error, "cannot record the wake-up wait time");
         }
     }
 }

@@ -37,7 +37,7 @@ pub async fn begin(
             .map_err(|error| format!("cannot be verified: {error}"))??,
     };
     let name = ServerName::try_from(host.to_owned());
-    let name = name.map_err(|_| format!("cannot be verified: {host:?} is no name"))?;
+    let name = name.map_err(|_| format!("cannot be verified: {host:?} is not a valid host name"))?;
     let begun = TlsConnector::from(config).connect(name, stream).await;
     begun.map_err(|error| refused(&error))
 }
@@ -46,13 +46,13 @@ fn own(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     let mut pinned = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem) {
-        let certificate = certificate.map_err(|error| format!("has a broken CA file: {error}"))?;
+        let certificate = certificate.map_err(|error| format!("has an invalid CA file: {error}"))?;
         pinned.push(certificate.clone());
         let added = roots.add(certificate);
-        added.map_err(|error| format!("has a broken CA file: {error}"))?;
+        added.map_err(|error| format!("has an invalid CA file: {error}"))?;
     }
     match roots.is_empty() {
-        true => Err("has a CA file without a certificate in PEM".to_owned()),
+        true => Err("has a CA file that contains no PEM certificate".to_owned()),
         false => config(roots, pinned),
     }
 }
@@ -69,8 +69,8 @@ fn system() -> Result<Arc<ClientConfig>, String> {
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     if roots.is_empty() {
         return Err(
-            "cannot be verified: this host has no certificate authorities (install \
-             ca-certificates, or name a config with ca=)"
+            "cannot be verified: this host has no CA certificates (install ca-certificates, or \
+             specify a config with ca=)"
                 .to_owned(),
         );
     }
@@ -100,11 +100,11 @@ fn config(
 fn refused(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|e| e.downcast_ref());
     let Some(rustls::Error::InvalidCertificate(why)) = inner else {
-        return format!("does not speak TLS as expected: {error}");
+        return format!("failed the TLS handshake: {error}");
     };
     match why {
         CertificateError::UnknownIssuer => {
-            "has a certificate of an unknown authority; ca=CONFIG names one".to_owned()
+            "has a certificate signed by an unknown authority; specify the CA with ca=CONFIG".to_owned()
         }
         CertificateError::NotValidForNameContext {
             expected,
@@ -112,10 +112,10 @@ fn refused(error: &io::Error) -> String {
         } => {
             let expected = expected.to_str();
             match presented.as_slice() {
-                [] => format!("has a certificate for no name, and not for {expected}"),
+                [] => format!("has a certificate that is not valid for any name, expected {expected}"),
                 names => {
                     let names = names.join(", ");
-                    format!("has a certificate for {names}, and not for {expected}")
+                    format!("has a certificate for {names}, not {expected}")
                 }
             }
         }
@@ -124,15 +124,15 @@ fn refused(error: &io::Error) -> String {
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
             format!(
-                "has a certificate that is valid from {} on",
+                "has a certificate that is not valid before {}",
                 date(*not_before)
             )
         }
         // rustls has no variant for this error of webpki.
         CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "has a self-signed or CA certificate; ca=CONFIG has to hold that very one".to_owned()
+            "has a self-signed or CA certificate; ca=CONFIG must contain that exact certificate".to_owned()
         }
-        why => format!("has a certificate that is not accepted: {why}"),
+        why => format!("has an invalid certificate: {why}"),
     }
 }
 

@@ -44,16 +44,16 @@ fn issue(
 ) -> Result<IssueResponse> {
     let not_one = |why: &str| {
         Error::precondition(format!(
-            "this manager cannot renew its certificate alone: {why}"
+            "this manager cannot renew its own certificate: {why}"
         ))
     };
     let cluster = world
         .cluster()
         .filter(|_| !world.is_removed(node_id))
-        .ok_or_else(|| not_one("it is not in the swarm, as far as it knows"))?;
+        .ok_or_else(|| not_one("its local state shows that it is not in the swarm"))?;
     let node = world.node(node_id);
     if node.is_none_or(|node| wanted_role(node) != Role::Manager) {
-        return Err(not_one("as far as it knows, it was demoted"));
+        return Err(not_one("its local state shows that it was demoted"));
     }
     let root = cluster
         .root_ca

@@ -30,9 +30,9 @@ pub fn authorize<'a>(world: &World, caller: &'a Caller, roles: &[PeerRole]) -> R
         }
         PeerRole::Worker | PeerRole::Manager => {
             let node = world.node(&peer.node_id).ok_or_else(|| {
-                Error::unavailable(format!("node {} is not known here yet", peer.node_id))
+                Error::unavailable(format!("node {} is not known to this manager yet", peer.node_id))
                     .on(format!("node {}", peer.node_id))
-                    .hint("ask another manager, or again in a moment")
+                    .hint("try again in a moment, or use another manager")
             })?;
             // An open connection still presents its first certificate, so the expiry of the newest
             // one issued to the node counts, too.
@@ -69,7 +69,7 @@ pub fn authorize_expired<'a>(world: &'a World, expired: &Expired) -> Result<&'a 
     if peer.role.context().is_some() {
         return Err(self::expired(peer));
     }
-    let hint = "on that host, skep swarm leave --force, then join again";
+    let hint = "on that host, run skep swarm leave --force, then join again";
     let node = world.node(&peer.node_id).ok_or_else(|| {
         Error::permission(format!(
             "node {} is not in the swarm: it was removed, or joined after the backup that the swarm \
@@ -84,7 +84,7 @@ pub fn authorize_expired<'a>(world: &'a World, expired: &Expired) -> Result<&'a 
     };
     if !is_newest {
         return Err(Error::permission(format!(
-            "node {} has got a newer certificate than the expired one",
+            "node {} has already been issued a newer certificate than the expired one",
             peer.node_id
         ))
         .hint(hint));
@@ -160,7 +160,7 @@ fn of_context(cluster: &Cluster, peer: &Peer) -> Result<Rights> {
 fn founded(world: &World) -> Result<&Cluster> {
     world.cluster().map(AsRef::as_ref).ok_or_else(|| {
         Error::unavailable("this manager has not caught up yet")
-            .hint("ask another manager, or again in a moment")
+            .hint("try again in a moment, or use another manager")
     })
 }
 
@@ -183,7 +183,7 @@ fn certified(caller: &Caller) -> Result<&Peer> {
 fn known(world: &World, cluster: &Cluster, peer: &Peer) -> Result<()> {
     if peer.cluster_id != cluster.id() {
         return Err(Error::permission(format!(
-            "the certificate of {} is of another swarm ({})",
+            "the certificate of {} belongs to another swarm ({})",
             peer.node_id, peer.cluster_id
         )));
     }
@@ -198,7 +198,7 @@ fn known(world: &World, cluster: &Cluster, peer: &Peer) -> Result<()> {
         return Err(
             Error::permission(format!("{}{why}", removal(&peer.node_id)))
                 .on(format!("node {}", peer.node_id))
-                .hint("on that host, skep swarm leave --force, then join again with a new token"),
+                .hint("on that host, run skep swarm leave --force, then join again with a new token"),
         );
     }
     Ok(())
@@ -218,7 +218,7 @@ fn expired(peer: &Peer) -> Error {
     if peer.role.context().is_some() {
         return error.hint("an administrator can create a new one: skep context create NAME");
     }
-    error.hint("on that host, skep swarm leave --force, then join again")
+    error.hint("on that host, run skep swarm leave --force, then join again")
 }
 
 /// Returns the role for which `node` should renew its certificate, if it should: its desired role

@@ -35,23 +35,23 @@ impl Csr {
     pub fn parse(pem: &[u8]) -> Result<Self> {
         let wrong = |message: String| {
             Error::invalid("csr_pem", message)
-                .hint("send a PKCS#10 request in PEM, signed with an ECDSA P-256 key")
+                .hint("send a PEM-encoded PKCS#10 request, signed with an ECDSA P-256 key")
         };
         if pem.is_empty() {
             return Err(wrong("is empty".to_owned()));
         }
         if pem.len() > CSR_BYTES_MAX {
             return Err(wrong(format!(
-                "has {} bytes; at most {CSR_BYTES_MAX} are taken",
+                "is {} bytes long; at most {CSR_BYTES_MAX} are allowed",
                 pem.len()
             )));
         }
-        let text = std::str::from_utf8(pem).map_err(|_| wrong("is not PEM text".to_owned()))?;
+        let text = std::str::from_utf8(pem).map_err(|_| wrong("is not PEM-encoded".to_owned()))?;
         let csr = CertificateSigningRequestParams::from_pem(text)
-            .map_err(|e| wrong(format!("is not a usable certificate request: {e}")))?;
+            .map_err(|e| wrong(format!("is not a valid certificate request: {e}")))?;
         if csr.public_key.algorithm() != &rcgen::PKCS_ECDSA_P256_SHA256 {
             return Err(wrong(
-                "has a key of another kind than ECDSA P-256".to_owned(),
+                "must use an ECDSA P-256 key".to_owned(),
             ));
         }
         Ok(Self(csr))
@@ -96,7 +96,7 @@ fn cannot(what: &str) -> impl Fn(rcgen::Error) -> Error {
 impl RootAuthority {
     /// Generates a root, valid for 20 years from `now_ns`.
     pub fn generate(now_ns: i64) -> Result<Self> {
-        let key = KeyPair::generate().map_err(cannot("make the root's key"))?;
+        let key = KeyPair::generate().map_err(cannot("generate the root key"))?;
         let params = root_params(now_ns)?;
         let certificate = params
             .self_signed(&key)
@@ -115,9 +115,9 @@ impl RootAuthority {
     /// Loads the root that the cluster stores.
     pub fn from_root_ca(root: &RootCa) -> Result<Self> {
         let damaged = |what: &str, e: &dyn std::fmt::Display| {
-            Error::internal(format!("the cluster's {what} cannot be read: {e}"))
+            Error::internal(format!("cannot read the cluster's {what}: {e}"))
                 .on("cluster")
-                .hint("restore it from another manager: every manager holds it")
+                .hint("restore it from another manager: every manager has a copy")
         };
         let key = std::str::from_utf8(&root.key_pem)
             .map_err(|e| damaged("root key", &e))
@@ -177,7 +177,7 @@ impl RootAuthority {
     /// defaults when an operator supplied the root.
     pub(super) fn call_as_this(&self, params: &mut CertificateParams) -> Result<()> {
         let unreadable = |e: &dyn std::fmt::Display| {
-            Error::internal(format!("the root certificate cannot be read: {e}"))
+            Error::internal(format!("cannot read the root certificate: {e}"))
         };
         let der =
             CertificateDer::from_pem_slice(&self.root.cert_pem).map_err(|e| unreadable(&e))?;
@@ -213,11 +213,11 @@ impl RootAuthority {
     /// Verifies that a node that trusts `roots` (PEM) accepts certificates signed by this root.
     pub(super) fn prove(&self, roots: &[u8], now_ns: i64) -> Result<()> {
         let not = |e: &dyn std::fmt::Display| Error::internal(e.to_string());
-        let key = KeyPair::generate().map_err(cannot("make a key"))?;
+        let key = KeyPair::generate().map_err(cannot("generate a key"))?;
         let request = CertificateParams::default()
             .serialize_request(&key)
             .and_then(|request| request.pem())
-            .map_err(cannot("make a request"))?;
+            .map_err(cannot("create a certificate request"))?;
         let subject = Subject {
             name: "probe".to_owned(),
             role: PeerRole::Manager,
@@ -231,7 +231,7 @@ impl RootAuthority {
         )?;
         let chain = certificates(&signed)?;
         let Some((leaf, intermediates)) = chain.split_first() else {
-            return Err(Error::internal("nothing was signed"));
+            return Err(Error::internal("signing produced no certificate"));
         };
         let mut store = rustls::RootCertStore::empty();
         for root in certificates(roots)? {
@@ -258,7 +258,7 @@ impl RootAuthority {
         for roots in [&self.root.cert_pem, &older.cert_pem] {
             self.prove(roots, now_ns).map_err(|e| {
                 Error::internal(format!(
-                    "nodes would not accept what the new root signs: {}",
+                    "nodes would reject certificates signed by the new root: {}",
                     e.message
                 ))
                 .on("cluster")
@@ -271,7 +271,7 @@ impl RootAuthority {
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
     CertificateDer::pem_slice_iter(pem)
         .collect::<Result<_, _>>()
-        .map_err(|e| Error::internal(format!("a certificate cannot be read: {e}")))
+        .map_err(|e| Error::internal(format!("cannot read a certificate: {e}")))
 }
 
 fn root_params(now_ns: i64) -> Result<CertificateParams> {
@@ -308,7 +308,7 @@ fn leaf_params(subject: &Subject, now_ns: i64, not_after_ns: i64) -> Result<Cert
         for name in names {
             let name = name
                 .try_into()
-                .map_err(|_| Error::invalid("node_id", format!("{name} is no DNS name")))?;
+                .map_err(|_| Error::invalid("node_id", format!("{name} is not a valid DNS name")))?;
             params.subject_alt_names.push(SanType::DnsName(name));
         }
     }
@@ -415,10 +415,10 @@ mod tests {
             .unwrap();
         for (pem, said) in [
             (Vec::new(), "empty"),
-            (b"hello".to_vec(), "not a usable"),
+            (b"hello".to_vec(), "not a valid"),
             (vec![b'x'; CSR_BYTES_MAX + 1], "at most"),
             (vec![0xff, 0xfe], "not PEM"),
-            (other_key.into_bytes(), "another kind"),
+            (other_key.into_bytes(), "must use an ECDSA"),
         ] {
             let error = Csr::parse(&pem).err().unwrap();
             assert_eq!(error.field, "csr_pem");

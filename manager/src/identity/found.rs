@@ -173,7 +173,7 @@ fn with_defaults(mut spec: ClusterSpec) -> ClusterSpec {
 
 /// Generates a private key, PEM, and a certificate signing request for it.
 pub(super) fn key_and_request() -> Result<(Vec<u8>, Csr)> {
-    let failed = |e: rcgen::Error| Error::internal(format!("cannot make a key: {e}"));
+    let failed = |e: rcgen::Error| Error::internal(format!("cannot generate a key: {e}"));
     let key = KeyPair::generate().map_err(failed)?;
     let csr = CertificateParams::default()
         .serialize_request(&key)

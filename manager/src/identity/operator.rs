@@ -57,7 +57,7 @@ pub fn issue_context(
         _ => {
             return Err(Error::invalid(
                 "valid_for_ns",
-                "must be from 1 minute to 10 years",
+                "must be between 1 minute and 10 years",
             ));
         }
     };
@@ -81,7 +81,7 @@ pub fn issue_context(
         grant.not_after_ns -= SECOND_NS;
     }
     let role = PeerRole::of_context(role)
-        .ok_or_else(|| Error::invalid("role", "is none that this version knows"))?;
+        .ok_or_else(|| Error::invalid("role", "is not supported by this version"))?;
     let root = cluster
         .root_ca
         .as_ref()

@@ -25,7 +25,7 @@ const PEM_BYTES_MAX: usize = 64 << 10;
 const LIFE_S_MIN: i64 = 365 * 24 * 3600;
 
 /// Supported key types, for error messages.
-const KINDS: &str = "ECDSA P-256 or P-384, Ed25519 and RSA of 2048 to 4096 bits are taken";
+const KINDS: &str = "supported types are ECDSA P-256 or P-384, Ed25519, and RSA of 2048 to 4096 bits";
 const MAKE_ONE: &str = "for example: openssl req -x509 -newkey ec -pkeyopt \
      ec_paramgen_curve:P-256 -nodes -days 7300 -subj /CN=swarm-ca -addext \
      keyUsage=critical,keyCertSign,cRLSign -keyout ca.key -out ca.crt";
@@ -35,8 +35,8 @@ pub(super) fn own_root(asked: &RotateRootCa, now_ns: i64) -> Result<Option<RootA
     let (cert, key) = (&asked.ca_cert, &asked.ca_key);
     let missing = |field, other| {
         Err(
-            Error::invalid(field, format!("is missing: it belongs to {other}"))
-                .hint("give both --ca-cert and --ca-key, or neither to have a new root made"),
+            Error::invalid(field, format!("is required when {other} is set"))
+                .hint("pass both --ca-cert and --ca-key, or neither to generate a new root"),
         )
     };
     match (cert.is_empty(), key.is_empty()) {
@@ -49,14 +49,14 @@ pub(super) fn own_root(asked: &RotateRootCa, now_ns: i64) -> Result<Option<RootA
         if pem.len() > PEM_BYTES_MAX {
             return Err(Error::invalid(
                 field,
-                format!("has {} bytes; at most {PEM_BYTES_MAX} are taken", pem.len()),
+                format!("is {} bytes long; at most {PEM_BYTES_MAX} are allowed", pem.len()),
             )
-            .hint("give the root alone, in PEM"));
+            .hint("provide only the root, in PEM format"));
         }
     }
     let der = certificate(cert)?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|e| {
-        Error::invalid(CERT, format!("is no X.509 certificate: {e}")).hint(MAKE_ONE)
+        Error::invalid(CERT, format!("is not an X.509 certificate: {e}")).hint(MAKE_ONE)
     })?;
     may_sign(&parsed)?;
     lives(&parsed, now_ns)?;
@@ -65,8 +65,8 @@ pub(super) fn own_root(asked: &RotateRootCa, now_ns: i64) -> Result<Option<RootA
         != parsed.public_key().subject_public_key.data.as_ref()
     {
         return Err(
-            Error::invalid(KEY, "does not belong to the certificate in ca_cert")
-                .hint("give the key that the certificate was made with"),
+            Error::invalid(KEY, "does not match the certificate in ca_cert")
+                .hint("provide the key that the certificate was created with"),
         );
     }
     let cert_pem = pem_of("CERTIFICATE", &der);
@@ -95,26 +95,27 @@ pub(super) fn same_certificate(a: &[u8], b: &[u8]) -> bool {
 fn unusable(why: &str) -> Error {
     Error::invalid(
         CERT,
-        format!("nodes would not accept what this root signs: {why}"),
+        format!("nodes would reject certificates signed by this root: {why}"),
     )
-    .hint("give it a plain subject such as /CN=swarm-ca, and no name constraints")
+    .hint("use a plain subject such as /CN=swarm-ca, and no name constraints")
 }
 
 fn certificate(pem: &[u8]) -> Result<CertificateDer<'static>> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let mut read = read.map_err(|e| {
-        Error::invalid(CERT, format!("is not usable PEM: {e}"))
-            .hint("give the certificate in PEM: -----BEGIN CERTIFICATE----- and so on")
+        Error::invalid(CERT, format!("is not valid PEM: {e}"))
+            .hint("provide the certificate in PEM format, starting with -----BEGIN CERTIFICATE-----")
     })?;
     match (read.pop(), read.len()) {
         (Some(only), 0) => Ok(only),
         (Some(_), more) => Err(Error::invalid(
             CERT,
-            format!("has {} certificates; a root is one", more + 1),
+            format!("contains {} certificates, expected one", more + 1),
         )
-        .hint("leave the others out: nodes trust this one alone, and it has to be the one with the key")),
-        (None, _) => Err(Error::invalid(CERT, "has no certificate in it")
-            .hint("give the certificate in PEM: -----BEGIN CERTIFICATE----- and so on")),
+        .hint("remove the others: nodes trust only one root, and it must be the one that matches \
+             the key")),
+        (None, _) => Err(Error::invalid(CERT, "contains no certificate")
+            .hint("provide the certificate in PEM format, starting with -----BEGIN CERTIFICATE-----")),
     }
 }
 
@@ -122,7 +123,7 @@ fn may_sign(root: &X509Certificate<'_>) -> Result<()> {
     if !root.is_ca() {
         return Err(Error::invalid(
             CERT,
-            "is no certificate of an authority: its basic constraints lack CA:TRUE",
+            "is not a CA certificate: its basic constraints lack CA:TRUE",
         )
         .hint(MAKE_ONE));
     }
@@ -130,7 +131,7 @@ fn may_sign(root: &X509Certificate<'_>) -> Result<()> {
     if usage.is_some_and(|usage| !usage.value.key_cert_sign()) {
         return Err(Error::invalid(
             CERT,
-            "may not sign certificates: its key usage lacks keyCertSign",
+            "cannot sign certificates: its key usage lacks keyCertSign",
         )
         .hint(MAKE_ONE));
     }
@@ -154,8 +155,8 @@ fn may_sign(root: &X509Certificate<'_>) -> Result<()> {
     if parts.peek().is_none() || !parts.all(is_sound) {
         return Err(Error::invalid(
             CERT,
-            "has a subject that is empty, has several values in one part or one of an unknown \
-             type, or is no plain text",
+            "has a subject that is empty, has a multi-valued or unknown attribute, or is not \
+             plain text",
         )
         .hint(MAKE_ONE));
     }
@@ -172,7 +173,7 @@ fn lives(root: &X509Certificate<'_>, now_ns: i64) -> Result<()> {
         format!("expired on {}", day(until))
     } else if until.timestamp() < now_s.saturating_add(LIFE_S_MIN) {
         format!(
-            "expires too soon, on {}: it has to live for another year",
+            "expires too soon, on {}: it must be valid for at least another year",
             day(until)
         )
     } else {
@@ -189,8 +190,8 @@ fn key_pair(pem: &[u8]) -> Result<KeyPair> {
             .hint("decrypt it first: openssl pkey -in ca.key -out plain.key"));
     }
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|e| {
-        Error::invalid(KEY, format!("has no private key in PEM: {e}"))
-            .hint("give the key in PEM: -----BEGIN PRIVATE KEY----- and so on")
+        Error::invalid(KEY, format!("contains no PEM private key: {e}"))
+            .hint("provide the key in PEM format, starting with -----BEGIN PRIVATE KEY-----")
     })?;
     let forms = match &key {
         PrivateKeyDer::Pkcs8(key) => vec![key.secret_pkcs8_der().to_vec()],
@@ -206,7 +207,7 @@ fn key_pair(pem: &[u8]) -> Result<KeyPair> {
         .into_iter()
         .find_map(|der| KeyPair::try_from(der).ok())
         .ok_or_else(|| {
-            Error::invalid(KEY, format!("is of a kind that cannot sign here: {KINDS}"))
+            Error::invalid(KEY, format!("has an unsupported key type: {KINDS}"))
                 .hint(MAKE_ONE)
         })
 }

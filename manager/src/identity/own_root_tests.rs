@@ -119,18 +119,18 @@ fn what_is_no_root_is_refused_by_field_with_a_remedy() {
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAA==\n-----END ENCRYPTED PRIVATE KEY-----\n";
     let nonsense = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
     for (asked, field, words) in [
-        (with(b"hello", &key), "ca_cert", "no certificate in it"),
-        (with(damaged, &key), "ca_cert", "no X.509 certificate"),
-        (with(&twice, &key), "ca_cert", "has 2 certificates"),
+        (with(b"hello", &key), "ca_cert", "contains no certificate"),
+        (with(damaged, &key), "ca_cert", "not an X.509 certificate"),
+        (with(&twice, &key), "ca_cert", "contains 2 certificates"),
         (
             with(&vec![b'x'; PEM_BYTES_MAX + 1], &key),
             "ca_cert",
             "at most",
         ),
-        (with(&good.ca_cert, "hello"), "ca_key", "no private key"),
+        (with(&good.ca_cert, "hello"), "ca_key", "no PEM private key"),
         (with(&good.ca_cert, encrypted), "ca_key", "encrypted"),
-        (with(&good.ca_cert, nonsense), "ca_key", "of a kind"),
-        (with(&good.ca_cert, &other_key), "ca_key", "does not belong"),
+        (with(&good.ca_cert, nonsense), "ca_key", "unsupported key"),
+        (with(&good.ca_cert, &other_key), "ca_key", "does not match"),
         (made(|p| p.is_ca = IsCa::ExplicitNoCa), "ca_cert", "CA:TRUE"),
         (made(|p| p.is_ca = IsCa::NoCa), "ca_cert", "CA:TRUE"),
         (
@@ -166,7 +166,7 @@ fn what_is_no_root_is_refused_by_field_with_a_remedy() {
                 });
             }),
             "ca_cert",
-            "would not accept",
+            "would reject",
         ),
     ] {
         let error = refused(&asked);
@@ -194,7 +194,7 @@ fn a_name_that_the_libraries_cannot_write_is_refused_before_they_see_it() {
         ..good
     };
     let error = refused(&asked);
-    assert!(error.message.contains("no plain text"), "{error}");
+    assert!(error.message.contains("not plain text"), "{error}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ pub(super) fn random_bytes<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     SystemRandom::new()
         .fill(&mut bytes)
-        .map_err(|_| Error::internal("the operating system gives no random bytes"))?;
+        .map_err(|_| Error::internal("cannot get random bytes from the operating system"))?;
     Ok(bytes)
 }
 

@@ -38,13 +38,13 @@ impl Wanted {
         if request.request_id.is_empty() || request.request_id.len() > REQUEST_ID_LEN_MAX {
             return Err(Error::invalid(
                 "request_id",
-                format!("must have 1 to {REQUEST_ID_LEN_MAX} characters"),
+                format!("must be 1 to {REQUEST_ID_LEN_MAX} characters long"),
             ));
         }
         let availability = Availability::try_from(request.availability).map_err(|_| {
             Error::invalid(
                 "availability",
-                format!("{} is none of active, pause, drain", request.availability),
+                format!("must be active, pause or drain, got {}", request.availability),
             )
         })?;
         Ok(Self {
@@ -136,9 +136,11 @@ pub(super) fn granted(token: &JoinToken, cluster: &Cluster) -> Result<Granted> {
     }
     let digest = cluster.root_ca.as_ref().map(|root| root.digest.as_str());
     let hint = if digest == Some(token.digest()) {
-        "it was rotated or mistyped: on a manager, skep swarm join-token worker (or manager) prints the present one"
+        "the token was rotated or mistyped: on a manager, skep swarm join-token worker (or \
+         manager) prints the current one"
     } else {
-        "it is of another swarm, or of before its root was exchanged: on a manager, skep swarm join-token worker (or manager) prints the right one"
+        "the token belongs to another swarm, or predates a root CA rotation: on a manager, skep \
+         swarm join-token worker (or manager) prints the right one"
     };
     Err(Error::invalid(
         "token",
@@ -153,13 +155,13 @@ pub(super) fn registered(response: WriteResponse, role: Role) -> Result<Node> {
         Some(object::Object::Node(node)) => node,
         _ => {
             return Err(Error::internal(
-                "a registration was answered without a node",
+                "the registration response contains no node",
             ));
         }
     };
     if node.spec.as_ref().map(NodeSpec::role) != Some(role) {
         return Err(Error::internal(
-            "a registration was answered with another role",
+            "the registration response has a different role",
         ));
     }
     Ok(node)

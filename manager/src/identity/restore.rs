@@ -50,24 +50,24 @@ pub struct Restored {
 pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<Restored> {
     let now_ns = now_ns();
     let unusable = |what: &str| {
-        Error::precondition(format!("the backup cannot be used: {what}")).hint("use another one")
+        Error::precondition(format!("the backup cannot be used: {what}")).hint("use another backup")
     };
     let cluster = world
         .cluster()
         .filter(|cluster| cluster.id() == head.cluster_id)
         .cloned()
-        .ok_or_else(|| unusable("it has no swarm"))?;
+        .ok_or_else(|| unusable("it contains no swarm"))?;
     let root = cluster
         .root_ca
         .as_ref()
-        .ok_or_else(|| unusable("it has no root certificate"))?;
+        .ok_or_else(|| unusable("it contains no root certificate"))?;
     let expiry_ns = cert_expiry_ns(cluster.spec.as_ref());
     let authority = RootAuthority::from_root_ca(root)?;
     let first = first_manager(&authority, cluster.id(), expiry_ns, options)?;
     let mut node = first.node;
     node.cert_trust = trust_digest(&cluster);
     if let Some(status) = &mut node.status {
-        "restored the swarm; its worker is not heard of yet".clone_into(&mut status.message);
+        "restored the swarm; its worker has not connected yet".clone_into(&mut status.message);
     }
     let lost = world.nodes().filter(|node| was_manager(node));
     let lost = lost.map(|node| node_name(node).to_owned()).collect();

@@ -54,11 +54,10 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
     }
     if !root.previous_pem.is_empty() {
         return Err(Error::precondition(
-            "a rotation of the root CA is in progress: some nodes have yet to renew their \
-             certificates",
+            "a root CA rotation is in progress: some nodes have yet to renew their certificates",
         )
         .on("cluster")
-        .hint("bring nodes that are down back, or remove them: skep node ls"));
+        .hint("bring back the nodes that are down, or remove them: see skep node ls"));
     }
     let newer = match own {
         Some(own) => own,
@@ -67,9 +66,9 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
     if newer.public_key() == RootAuthority::from_root_ca(root)?.public_key() {
         return Err(Error::invalid(
             "ca_key",
-            "is the key of the present root: a certificate with the same key is no new root",
+            "is the key of the current root: a new root needs a different key",
         )
-        .hint("make a new key, and a certificate with it"));
+        .hint("generate a new key, and create a certificate with it"));
     }
     let new = newer.following(root, now_ns)?;
     // One for each token that there may be, because some may be made in the meantime.

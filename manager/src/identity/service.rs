@@ -69,7 +69,7 @@ impl IdentityService {
     fn slot(&self) -> Result<SemaphorePermit<'_>> {
         self.slots.try_acquire().map_err(|_| {
             Error::unavailable(format!(
-                "{ISSUING_MAX} certificates are being issued already"
+                "{ISSUING_MAX} certificates are already being issued"
             ))
             .hint("try again in a moment")
         })
@@ -114,7 +114,7 @@ impl IdentityService {
             ?role,
             hostname = node.hostname(),
             labels,
-            "a node joins"
+            "node joining"
         );
         self.sign(&world, cluster, &csr, &node, role, not_after_ns)
     }
@@ -170,7 +170,7 @@ impl IdentityService {
         tracing::info!(
             node = node.id(),
             hostname = node.hostname(),
-            "a node renews a certificate that has expired"
+            "renewing a node's expired certificate"
         );
         let cluster = founded(&world)?;
         let expiry_ns = self.expiry_ns(cluster).min(EXPIRY_NS_MAX);
@@ -252,8 +252,8 @@ impl IdentityService {
 
 fn founded(world: &World) -> Result<&Cluster> {
     world.cluster().map(AsRef::as_ref).ok_or_else(|| {
-        Error::unavailable("this manager does not know its cluster yet")
-            .hint("ask another manager, or again in a moment")
+        Error::unavailable("this manager has not received the cluster state yet")
+            .hint("try again in a moment, or use another manager")
     })
 }
 
@@ -290,7 +290,7 @@ impl Identity for IdentityService {
         let _slot = self.slot()?;
         let issued = self.issue_checked(request.into_inner(), from).await;
         if let Err(error) = &issued {
-            tracing::info!(%from, %error, "refused a request to join");
+            tracing::info!(%from, %error, "rejected a join request");
         }
         Ok(Response::new(issued?))
     }

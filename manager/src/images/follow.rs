@@ -79,11 +79,11 @@ impl ImagesService {
         match (written, &verb.found) {
             (Ok(_), Some(found)) => {
                 let cause = format!("{image} is now {}", found.pinned);
-                tracing::info!(service = name, %cause, "updating a service to its tag's image");
+                tracing::info!(service = name, %cause, "updating a service to the latest image for its tag");
                 self.record_update(name, cause);
             }
             (Ok(_), None) if verb.error.is_empty() => {
-                tracing::info!(service = name, image, "the tag can be looked up again");
+                tracing::info!(service = name, image, "tag lookup is working again");
             }
             (Ok(_), None) => {
                 tracing::warn!(
@@ -96,10 +96,10 @@ impl ImagesService {
             // The service has changed, or this manager no longer leads. The next look-up decides
             // anew.
             (Err(error), _) if matches!(error.code(), Code::Precondition | Code::Unavailable) => {
-                tracing::debug!(service = name, image, %error, "not updated");
+                tracing::debug!(service = name, image, %error, "image update not applied");
             }
             (Err(error), _) => {
-                tracing::warn!(service = name, image, %error, "cannot update to the tag's image");
+                tracing::warn!(service = name, image, %error, "cannot update to the latest image for the tag");
             }
         }
     }
@@ -124,10 +124,10 @@ impl ImagesService {
         let answer = match self.current(&inquiry).await {
             Ok(Answer::Found(found)) if found.pinned.is_empty() => {
                 Answer::Failed(match (&*found.registry_error, &*found.image_id) {
-                    ("", "") => "its registry names no digest".to_owned(),
+                    ("", "") => "its registry returned no digest".to_owned(),
                     ("", _) => format!(
-                        "the engine of {} has an image of that name that is in no registry (docker \
-                         rmi {image} removes it there)",
+                        "the engine on {} has a local-only image with that name (remove it there \
+                         with docker rmi {image})",
                         found.hostname
                     ),
                     (error, _) => error.to_owned(),
@@ -165,7 +165,7 @@ impl ImagesService {
             }
             Err(Fault::Limited(wait)) => {
                 let wait = wait.and_then(|wait| Nanos::try_from(wait.as_nanos()).ok());
-                let why = "its registry limits how often it is asked (429)".to_owned();
+                let why = "its registry is rate limiting requests (429)".to_owned();
                 return Ok(Answer::Limited(why, wait));
             }
             // Docker Hub would count each of the engine's requests as a pull.

@@ -305,7 +305,7 @@ impl Images for ImagesService {
         {
             return Ok(Response::new(MayReadResponse {}));
         }
-        let refused = format!("no task of node {node_id} has to fetch this image");
+        let refused = format!("node {node_id} has no task that needs to fetch this image");
         Err(Error::permission(refused).into())
     }
 }

@@ -28,11 +28,11 @@ impl Nodes {
     pub fn peer(&self, node: &Node) -> Result<ImagePeerClient<Channel>> {
         let addr = addr(node).ok_or_else(|| {
             Error::precondition(format!(
-                "node {} does not listen for other nodes",
+                "node {} does not accept connections from other nodes",
                 node.hostname()
             ))
             .on(format!("node {}", node.id()))
-            .hint("its log says why; older versions do not listen")
+            .hint("check its log for the reason; older versions do not support this")
         })?;
         let options = DialOptions {
             connect_timeout: Duration::from_secs(2),
@@ -55,7 +55,7 @@ pub async fn within<T>(
         Ok(Err(status)) => Err(status.into()),
         Err(_) => Err(Error::new(
             Code::Timeout,
-            format!("the node did not answer within {limit:?}"),
+            format!("the node did not respond within {limit:?}"),
         )),
     }
 }

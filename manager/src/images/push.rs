@@ -42,7 +42,7 @@ impl ImagesService {
                 }
                 None if Instant::now() >= deadline => {
                     return Err(Error::unavailable("this manager has not caught up yet")
-                        .hint("ask another manager, or again in a moment"));
+                        .hint("try again in a moment, or use another manager"));
                 }
                 _ => tokio::time::sleep(SETTLE_PAUSE).await,
             }
@@ -55,10 +55,11 @@ impl ImagesService {
         images.into_iter().next().ok_or_else(|| {
             Error::new(
                 skep_proto::Code::NotFound,
-                format!("the engine of {} has no image {reference}", node.hostname()),
+                format!("the engine on {} has no image {reference}", node.hostname()),
             )
             .on(format!("image {reference}"))
-            .hint("docker build, pull or load it there first; docker image ls lists what there is")
+            .hint("docker build, pull or load it there first; docker image ls lists the available \
+                 images")
         })
     }
 
@@ -70,7 +71,7 @@ impl ImagesService {
         let own = self.own_node().await?;
         let image = self.own_image(&own, &request.reference).await?;
         let origin = source(&own, false)
-            .ok_or_else(|| Error::precondition("this node does not listen for other nodes"))?;
+            .ok_or_else(|| Error::precondition("this node does not accept connections from other nodes"))?;
         let targets = self.targets(&request, &own)?;
         let names = match is_name(&image, &request.reference) {
             true => vec![request.reference],
@@ -146,7 +147,7 @@ impl ImagesService {
             let mut news = peer.take(take).await?.into_inner();
             let first = news.message().await?;
             let first =
-                first.ok_or_else(|| Status::unavailable("it ended without an error message"))?;
+                first.ok_or_else(|| Status::unavailable("the transfer ended without an error message"))?;
             Ok(tonic::Response::new((first, news)))
         };
         within(BEGIN_TIMEOUT, begun).await
@@ -187,7 +188,7 @@ async fn pass_on(news: News, node: Arc<Node>, mut rest: Streaming<TakenImage>) {
         let taken = match taken {
             Ok(Some(taken)) => taken,
             Ok(None) => failed(Error::unavailable(
-                "the node ended it without an error message",
+                "the node ended the transfer without an error message",
             )),
             Err(status) => failed(status.into()),
         };

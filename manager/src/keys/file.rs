@@ -106,7 +106,7 @@ pub fn open(path: &Path, locked: &Locked, key: &UnlockKey) -> Result<Content> {
     let text = key
         .key()
         .open(&place(locked.since_ns), &sealed)
-        .ok_or_else(|| unusable(path, "it was changed or damaged: its seal is broken"))?;
+        .ok_or_else(|| unusable(path, "it was modified or damaged: integrity check failed"))?;
     let keys = serde_json::from_slice(&text).map_err(|e| unusable(path, &e.to_string()))?;
     content(path, &keys)
 }
@@ -144,7 +144,7 @@ pub fn write(path: &Path, content: &Content, lock: Option<&UnlockKey>) -> Result
     let text = serde_json::to_vec_pretty(&written).map_err(|e| Error::internal(e.to_string()))?;
     replace(path, &text).map_err(|error| {
         Error::precondition(format!("cannot write {}: {error}", path.display()))
-            .hint("the folder must be on a writable disk with room")
+            .hint("the folder must be on a writable disk with free space")
     })
 }
 
@@ -181,13 +181,13 @@ fn content(path: &Path, keys: &Keys) -> Result<Content> {
         .map_or(1, |needs| needs.level);
     if let Some(needs) = keys.needs_newer_skep.as_ref().filter(|_| level > LEVEL) {
         return Err(Error::precondition(format!(
-            "the state of this manager has level {level}, written by skep {}; skep {} knows levels \
+            "this manager's state has level {level}, written by skep {}; skep {} supports levels \
              up to {LEVEL}",
             needs.version,
             env!("CARGO_PKG_VERSION")
         ))
         .hint(format!(
-            "nothing was changed: install skep {} or newer on this host again",
+            "nothing was changed: reinstall skep {} or newer on this host",
             needs.version
         )));
     }
@@ -196,11 +196,11 @@ fn content(path: &Path, keys: &Keys) -> Result<Content> {
             .decode(text)
             .ok()
             .and_then(|bytes| bytes.try_into().ok());
-        Key::from_secret(secret.ok_or_else(|| unusable(path, "a key in it is no key"))?)
+        Key::from_secret(secret.ok_or_else(|| unusable(path, "it contains an invalid key"))?)
     };
     let mut data = keys.data.iter().map(key).collect::<Result<Vec<Key>>>()?;
     if data.is_empty() {
-        return Err(unusable(path, "it holds no key of the store"));
+        return Err(unusable(path, "it contains no key for the store"));
     }
     let current = data.remove(0);
     Ok(Content {
@@ -215,11 +215,11 @@ fn content(path: &Path, keys: &Keys) -> Result<Content> {
 
 fn unusable(path: &Path, why: &str) -> Error {
     Error::precondition(format!(
-        "the keys of this manager cannot be read from {}: {why}",
+        "cannot read this manager's keys from {}: {why}",
         path.display()
     ))
     .hint(
-        "bring the file back from a backup of this data directory; without one: skep swarm leave \
-         --force, then join again",
+        "restore the file from a backup of this data directory; if there is none, run skep swarm \
+         leave --force, then join again",
     )
 }

@@ -30,8 +30,7 @@ pub(crate) async fn follow(
         let failed = match settle(&consensus, &keys).await {
             Ok(()) => false,
             Err(error) => {
-                tracing::error!(%error, hint = error.hint, "this manager's keys are not locked \
-                    as the swarm wants them yet");
+                tracing::error!(%error, hint = error.hint, "cannot apply the swarm's autolock setting to this manager's keys yet");
                 true
             }
         };

@@ -275,15 +275,13 @@ impl LockedKeys {
         let (wanted, given) = (&self.locked.key, name(key.key().id()));
         if *wanted != given {
             return Err(Error::permission(format!(
-                "invalid key: this manager was locked on {} with key {wanted}, and this is key \
-                 {given}",
+                "invalid key: this manager was locked on {} with key {wanted}, but got key {given}",
                 self.since()
             ))
             .at("unlock key")
             .hint(
-                "if the key was rotated while this manager was away, it needs the one that was \
-                 in use when it was last up; without that one: skep swarm leave --force, then \
-                 join again",
+                "if the key was rotated while this manager was offline, use the key from when it \
+                 was last up; if that key is lost, run skep swarm leave --force, then join again",
             ));
         }
         let content = file::open(&self.path, &self.locked, key)?;

@@ -33,7 +33,7 @@ struct Window {
 impl Window {
     fn of(request: &LoadRequest, now_ns: u64, wall_ns: i64) -> Result<Self> {
         let slots = |field: &str, ns: i64| {
-            let ns = u64::try_from(ns).map_err(|_| Error::invalid(field, "is negative"))?;
+            let ns = u64::try_from(ns).map_err(|_| Error::invalid(field, "must not be negative"))?;
             Ok::<_, Error>(u32::try_from(ns.div_ceil(SLOT_NS)).unwrap_or(u32::MAX))
         };
         let past = slots("past_ns", request.past_ns)?.min(HOUR);
@@ -279,9 +279,9 @@ impl Reader<'_> {
         if self.points > POINTS_MAX {
             return Err(Error::new(
                 Code::Exhausted,
-                format!("these are more than {POINTS_MAX} points"),
+                format!("the result exceeds {POINTS_MAX} points"),
             )
-            .hint("ask for fewer services, nodes or tasks, or for longer intervals"));
+            .hint("request fewer services, nodes or tasks, or longer intervals"));
         }
         let point = |index: usize| {
             let (tasks, usage) = usage.get(index).copied().unwrap_or_default();

@@ -155,7 +155,7 @@ impl Batch {
         };
         let response = WriteResponse::decode(bytes.as_slice()).map_err(|e| {
             Error::internal(format!(
-                "the stored response to a repeated request cannot be decoded: {e}"
+                "cannot decode the stored response to a repeated request: {e}"
             ))
         });
         Some(response.map(|response| WriteResponse {

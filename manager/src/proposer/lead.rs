@@ -61,7 +61,7 @@ impl Lead {
                 failed_in = Some(now.term);
                 tracing::info!(term = now.term, "leading");
                 let why = self.lead(now.term).await;
-                tracing::info!(term = now.term, why, "no longer leading");
+                tracing::info!(term = now.term, why, "no longer the leader");
                 self.refuse_waiting();
                 continue;
             }
@@ -93,7 +93,7 @@ impl Lead {
                         biased;
                         changed = self.leadership.changed() => {
                             if changed.is_err() || !self.still_leads(term) {
-                                return "another manager leads";
+                                return "another manager is the leader";
                             }
                             continue;
                         }
@@ -109,7 +109,7 @@ impl Lead {
                 if let Some(queued) = first {
                     refuse(queued.answer);
                 }
-                return "another manager leads";
+                return "another manager is the leader";
             }
             let applied = self.follow.world();
             if applied.version() != world.version() {
@@ -123,7 +123,7 @@ impl Lead {
                 if let Err(error) = self.shift(&mut world, by_ns, at_ns, term).await {
                     tracing::warn!(%error, term, "cannot correct the swarm's timestamps");
                     first.into_iter().for_each(|queued| refuse(queued.answer));
-                    return "an entry was not committed";
+                    return "failed to commit a log entry";
                 }
                 engine = Engine::new(&world);
             }
@@ -161,11 +161,11 @@ impl Lead {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, term, "an entry was not committed");
+                    tracing::warn!(%error, term, "failed to commit a log entry");
                     for (answer, _) in answers {
                         refuse(answer);
                     }
-                    return "an entry was not committed";
+                    return "failed to commit a log entry";
                 }
             }
         }

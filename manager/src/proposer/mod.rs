@@ -108,7 +108,7 @@ impl Proposer {
             return self.execute(request, deadline).await;
         }
         let Some(leader) = &leadership.leader else {
-            return Err(Error::unavailable("no manager leads at the moment"));
+            return Err(Error::unavailable("the swarm currently has no leader"));
         };
         // Valid in this term only. Otherwise a stalled leader could pass the request on to its
         // successor, after that has refused the retry and the caller was told so.
@@ -174,12 +174,12 @@ impl Proposer {
 
     async fn until(&self, request: WriteRequest, deadline: Instant) -> Result<WriteResponse> {
         let mut leadership = self.follow.leadership();
-        let mut last = Error::unavailable("no manager leads at the moment");
+        let mut last = Error::unavailable("the swarm currently has no leader");
         loop {
             let now = leadership.borrow_and_update().clone();
             if request.term != 0 && (!now.is_self || now.term != request.term) {
                 return Err(Error::unavailable(format!(
-                    "this manager does not lead in term {}",
+                    "this manager is not the leader in term {}",
                     request.term
                 )));
             }
@@ -223,13 +223,13 @@ fn give_up(last: &Error) -> Error {
     Error::new(
         Code::Timeout,
         format!(
-            "no answer from the swarm's leader in time: {}",
+            "timed out waiting for the swarm's leader: {}",
             last.message
         ),
     )
     .hint(
-        "more than half of the managers must be online; `skep node ls` on any manager shows \
-         which are. The same request may be sent again: it is applied once",
+        "more than half of the managers must be online; `skep node ls` on any manager shows which \
+         are. It is safe to retry: the same request is applied only once",
     )
 }
 

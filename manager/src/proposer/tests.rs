@@ -261,7 +261,7 @@ async fn without_a_leader_a_request_ends_with_its_deadline() {
     let error = proposer.write(create("r1", "web"), deadline).await;
     let error = error.unwrap_err();
     assert_eq!(error.code(), Code::Timeout);
-    assert!(error.message.contains("no manager leads"), "{error}");
+    assert!(error.message.contains("has no leader"), "{error}");
     assert!(!error.hint.is_empty());
 }
 

@@ -46,7 +46,7 @@ impl Beats {
                 None => Open::with(client, beat).await?,
             };
             let answer = open.answers.message().await?;
-            let answer = answer.ok_or_else(|| Status::unavailable("the heartbeats ended"))?;
+            let answer = answer.ok_or_else(|| Status::unavailable("heartbeat stream closed"))?;
             // The other side closes the stream after a refusal.
             let goes_on = matches!(answer.result, Some(Answer::Matched(_)));
             Ok((goes_on.then_some(open), answer))
@@ -76,7 +76,7 @@ impl Open {
         let opening = client.append(ReceiverStream::new(stream));
         let sent = async {
             let sent = requests.send(first).await;
-            sent.map_err(|_| Status::unavailable("the heartbeats ended"))
+            sent.map_err(|_| Status::unavailable("heartbeat stream closed"))
         };
         let (response, ()) = futures_util::future::try_join(opening, sent).await?;
         Ok(Self {
@@ -88,7 +88,7 @@ impl Open {
     async fn send(self, beat: RaftAppend) -> Result<Self, Status> {
         match self.requests.send(beat).await {
             Ok(()) => Ok(self),
-            Err(_) => Err(Status::unavailable("the heartbeats ended")),
+            Err(_) => Err(Status::unavailable("heartbeat stream closed")),
         }
     }
 }

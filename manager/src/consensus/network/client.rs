@@ -96,7 +96,7 @@ impl Network {
             return Ok(());
         }
         Err(failed(Status::failed_precondition(format!(
-            "the manager at {addr} runs an older version of Skep, which does not know the state's \
+            "the manager at {addr} runs an older version of Skep that does not support state \
              level {needed}: upgrade it"
         ))))
     }
@@ -182,7 +182,7 @@ async fn within<T>(
     match tokio::time::timeout(patience, answer).await {
         Ok(answer) => answer.map(tonic::Response::into_inner).map_err(failed),
         Err(_) => Err(failed(Status::deadline_exceeded(format!(
-            "no answer within {patience:?}"
+            "no response within {patience:?}"
         )))),
     }
 }
@@ -325,7 +325,7 @@ fn chunks(
                 Ok(Ok(data)) => data,
                 // Ends the stream; the receiver notices that it got less than announced.
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "cannot read the snapshot that is being sent");
+                    tracing::warn!(%error, "cannot read the outgoing snapshot");
                     return None;
                 }
                 Err(_) => return None,

@@ -118,20 +118,20 @@ impl Keeper {
                         addr,
                         ?other,
                         expected,
-                        "another manager answers at this address"
+                        "a different manager is listening at this address"
                     );
                 } else {
                     tracing::debug!(
                         addr,
                         ?other,
                         expected,
-                        "another manager answers at this address"
+                        "a different manager is listening at this address"
                     );
                 }
                 return false;
             }
             Ok(Err(error)) => {
-                tracing::debug!(addr = self.addr, error = error.message(), "no link");
+                tracing::debug!(addr = self.addr, error = error.message(), "cannot establish link");
                 return false;
             }
             Err(_) => return false,
@@ -173,7 +173,7 @@ impl Keeper {
         let mut client = self.core.peers.client(self.id, &self.addr, Lane::Log);
         let hello = tokio::time::timeout(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}));
         if let Ok(Err(error)) = hello.await {
-            tracing::debug!(addr = self.addr, error = error.message(), "not warm");
+            tracing::debug!(addr = self.addr, error = error.message(), "cannot pre-open the replication connection");
         }
     }
 

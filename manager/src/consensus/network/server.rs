@@ -197,7 +197,7 @@ impl RaftRpc for RaftService {
         let vote = required_vote(message.from_leader.as_ref())?;
         let leader = self.0.member(vote.leader_id.node_id);
         if leader.is_none_or(|leader| leader.node_id != peer.node_id) {
-            return Err(Error::permission("only the leader can transfer the leadership").into());
+            return Err(Error::permission("only the leader can transfer leadership").into());
         }
         self.0.evidence.handed_over(vote);
         if message.successor == self.0.me.raft_id && self.0.eligibility.abstains() {
@@ -373,7 +373,7 @@ impl RaftService {
         let vote = required_vote(first.vote.as_ref())?;
         let total = first.total_bytes;
         if total > SNAPSHOT_BYTES_MAX {
-            let text = format!("{total} bytes are too many for a snapshot");
+            let text = format!("snapshot is too large: {total} bytes");
             return Err(Error::invalid("snapshot.total_bytes", text).into());
         }
         let path = self
@@ -401,7 +401,7 @@ impl RaftService {
             file.finish()?;
             let file = SnapshotFile::open(&path, &sealer)?;
             if file.length() != total {
-                let text = format!("the snapshot has {} of {total} bytes", file.length());
+                let text = format!("incomplete snapshot: received {} of {total} bytes", file.length());
                 let _ = std::fs::remove_file(&path);
                 return Err(std::io::Error::other(text));
             }
@@ -420,7 +420,7 @@ impl RaftService {
 async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<SnapshotChunk>, Status> {
     tokio::time::timeout(CHUNK_TIMEOUT, chunks.message())
         .await
-        .map_err(|_| Status::deadline_exceeded("the snapshot stopped coming"))?
+        .map_err(|_| Status::deadline_exceeded("snapshot transfer stalled"))?
 }
 
 async fn blocking<T: Send + 'static>(

@@ -31,7 +31,7 @@ impl Store {
         if last.is_none() {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                "this disk holds no swarm: start without --force-new-cluster",
+                "no swarm state found on this disk: start without --force-new-cluster",
             ));
         }
         let own = last

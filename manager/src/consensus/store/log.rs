@@ -127,7 +127,7 @@ impl Store {
 fn index_of(key: &[u8]) -> io::Result<u64> {
     key.try_into()
         .map(u64::from_be_bytes)
-        .map_err(|_| malformed("a log entry under a key that is no index"))
+        .map_err(|_| malformed("log entry key is not a valid index"))
 }
 
 pub(super) fn put_entry(batch: &mut Batch, entry: &Entry) {

@@ -193,7 +193,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let (store, at) = (self.store.clone(), meta.clone());
         let (world, file) = blocking(move || {
             if snapshot.verify()? != at {
-                return Err(malformed("a snapshot of something else than announced"));
+                return Err(malformed("snapshot does not match its announced metadata"));
             }
             let world = store.install(&at, &snapshot)?;
             let file = snapshot::adopt(store.place(), &snapshot, &at)?;

@@ -61,7 +61,7 @@ pub fn open(
     let store = open_database(dir, keys, force)?;
     store
         .seal_all_anew(&|| false)
-        .map_err(|error| unusable(dir, "it cannot be sealed with its newest key", &error))?;
+        .map_err(|error| unusable(dir, "cannot encrypt it with its newest key", &error))?;
     let snapshot = snapshot::newest(store.place())
         .map_err(|error| unread(dir, "its snapshots cannot be read", error))?;
     store
@@ -132,14 +132,15 @@ fn require_other_voters(store: &Store) -> Result<()> {
         return Ok(());
     }
     Err(Error::precondition(format!(
-        "{} has lost acknowledged writes: its write-ahead log is damaged or cut short, and it \
-         knows of no other manager that has them",
+        "{} has lost acknowledged writes: its write-ahead log is damaged or truncated, and no \
+         other manager is known to have them",
         dir.display()
     ))
     .hint(
-        "keep a copy of the folder. Then restore a backup (`skep swarm leave --force`, `skep swarm \
-         restore FILE`), or go on without the lost writes (`skep swarm init --force-new-cluster`). \
-         If the swarm does have other managers, leave it by force and join again instead",
+        "keep a copy of the folder. Then restore a backup (`skep swarm leave --force`, `skep \
+         swarm restore FILE`), or continue without the lost writes (`skep swarm init \
+         --force-new-cluster`). If the swarm does have other managers, force-leave it and join \
+         again instead",
     ))
 }
 
@@ -151,8 +152,8 @@ fn unwritable(dir: &Path, error: &std::io::Error) -> Error {
 fn refused(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
     let text = error.as_ref().to_lowercase();
     if text.contains("lock") && error.kind() == rocksdb::ErrorKind::IOError {
-        return Error::precondition(format!("another skep daemon uses {}", dir.display()))
-            .hint("stop it first, or give this one a data folder of its own");
+        return Error::precondition(format!("another skep daemon is using {}", dir.display()))
+            .hint("stop it first, or give this daemon its own data folder");
     }
     let corrupt = matches!(
         error.kind(),
@@ -166,7 +167,7 @@ fn refused(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
         return unusable(dir, "its database is damaged", error);
     }
     Error::precondition(format!("cannot open {}: {error}", path.display()))
-        .hint("the folder must be on a writable disk with room and belong to the daemon's user")
+        .hint("the folder must be on a writable disk with free space and belong to the daemon's user")
 }
 
 /// Returns an error about data that cannot be read. One with its own remedy is passed on, because data
@@ -179,8 +180,8 @@ fn unread(dir: &Path, what: &str, error: std::io::Error) -> Error {
 
 fn unusable(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {
     Error::internal(format!("{} cannot be used, {what}: {error}", dir.display())).hint(format!(
-        "move {} away, remove this manager from the swarm with `skep node rm --force` on another \
-         one, and join again; a swarm's only manager needs a backup of the folder",
+        "move {} aside, remove this manager from the swarm with `skep node rm --force` on another \
+         manager, and join again; if it is the only manager, restore the folder from a backup",
         dir.display()
     ))
 }

@@ -33,7 +33,7 @@ pub fn create(
             "cannot write the state to {}: {error}",
             dir.display()
         ))
-        .hint("make room on the disk, then try again")
+        .hint("free up disk space, then try again")
     })
 }
 

@@ -46,20 +46,20 @@ impl SealedFile {
         let sealed = file.metadata()?.len();
         let mut head = [0; HEAD_BYTES + OVERHEAD_BYTES];
         file.read_exact_at(&mut head, 0)
-            .map_err(|_| wrong("is cut off"))?;
+            .map_err(|_| wrong("is truncated"))?;
         let (mark, rest) = head.split_at(MARK.len());
         let Some((id, rest)) = rest.split_first_chunk() else {
-            return Err(wrong("is cut off"));
+            return Err(wrong("is truncated"));
         };
         if mark != MARK {
-            return Err(wrong("is not sealed, although everything here is"));
+            return Err(wrong("is not encrypted, although the store is"));
         }
         let key = sealer.key_of(rest).map_err(|why| wrong(&why))?;
         let body = sealed.saturating_sub(HEAD_BYTES as u64);
         let frames = body.div_ceil(SEALED_FRAME_BYTES as u64);
         let length = body
             .checked_sub(frames.saturating_mul(OVERHEAD_BYTES as u64))
-            .ok_or_else(|| wrong("is cut off"))?;
+            .ok_or_else(|| wrong("is truncated"))?;
         Ok(Self {
             path: path.to_owned(),
             file,
@@ -93,7 +93,7 @@ impl SealedFile {
             .open(&place(&self.id, index, last), &sealed)
             .ok_or_else(|| {
                 malformed(format!(
-                    "{} was changed, cut off or damaged: its seal is broken",
+                    "{} was modified, truncated or damaged: integrity check failed",
                     self.path.display()
                 ))
             })

@@ -47,14 +47,14 @@ impl Sealer {
     pub(super) fn key_of(&self, sealed: &[u8]) -> Result<Key, String> {
         let keys = self.keys.data_keys();
         let id = sealed_with(sealed)
-            .ok_or("is not sealed, although everything here is: it was put there or damaged")?;
+            .ok_or("is not encrypted, although the store is: it was added from outside or damaged")?;
         keys.all()
             .find(|key| key.id() == id)
             .cloned()
             .ok_or_else(|| {
                 format!(
-                    "is sealed with key {}, which is not in {}: bring that file back from the same \
-                 backup",
+                    "is encrypted with key {}, which is not in {}: restore that file from the \
+                     same backup",
                     seal::name(id),
                     self.keys.path().display()
                 )
@@ -71,6 +71,6 @@ impl Sealer {
     pub(super) fn open(&self, place: &[u8], sealed: &[u8]) -> Result<Vec<u8>, String> {
         self.key_of(sealed)?
             .open(place, sealed)
-            .ok_or_else(|| "was changed or damaged: its seal is broken".to_owned())
+            .ok_or_else(|| "was modified or damaged: integrity check failed".to_owned())
     }
 }

@@ -102,7 +102,7 @@ async fn a_store_that_was_not_sealed_is_sealed_when_it_is_opened() {
     disk.wait_closed();
     // A fully encrypted store rejects unencrypted data, because somebody else put it there.
     let error = disk.open().map(|_| ()).unwrap_err();
-    assert!(error.message.contains("not sealed"), "{error}");
+    assert!(error.message.contains("not encrypted"), "{error}");
     assert!(!error.hint.is_empty());
     disk.wait_closed();
     ManagerKeys::create(&crate::keys::path(disk.0.path()), true).unwrap();
@@ -138,7 +138,7 @@ async fn what_was_changed_is_named_with_the_remedy() {
         disk.wait_closed();
         let error = disk.open().map(|_| ()).unwrap_err();
         assert!(error.message.contains(said), "{error}");
-        assert!(error.message.contains("seal is broken"), "{error}");
+        assert!(error.message.contains("integrity check"), "{error}");
         let folder = disk.0.path().to_string_lossy().into_owned();
         assert!(error.message.contains(&folder) && error.hint.contains("move"));
         disk.wait_closed();
@@ -226,6 +226,6 @@ async fn a_snapshot_that_was_cut_or_changed_is_named() {
         fs::write(&path, bad).unwrap();
         let error = snapshot::newest(place).map(|_| ()).unwrap_err();
         assert!(error.to_string().contains(".snapshot"), "{error}");
-        assert!(error.to_string().contains("seal is broken"), "{error}");
+        assert!(error.to_string().contains("integrity check"), "{error}");
     }
 }

@@ -76,7 +76,7 @@ impl SnapshotFile {
         self.file.read_exact_at(&mut expected, body)?;
         if sum.finish().as_ref() != expected {
             return Err(malformed(format!(
-                "snapshot {}: its sum is wrong",
+                "snapshot {}: checksum mismatch",
                 self.path.display()
             )));
         }
@@ -99,7 +99,7 @@ impl SnapshotFile {
         self.length()
             .checked_sub(SHA256_OUTPUT_LEN as u64)
             .filter(|body| *body > MARK.len() as u64)
-            .ok_or_else(|| malformed(format!("snapshot {} is cut off", self.path.display())))
+            .ok_or_else(|| malformed(format!("snapshot {} is truncated", self.path.display())))
     }
 
     fn reader(&self, from: u64, until: u64) -> BufReader<Section> {
@@ -120,12 +120,12 @@ impl SnapshotFile {
         }
         let (path, [name @ .., format]) = (self.path.display(), mark);
         if !MARK.starts_with(&name) {
-            return Err(malformed(format!("{path} is no snapshot")));
+            return Err(malformed(format!("{path} is not a snapshot")));
         }
         let newer = Error::new(
             Code::Unsupported,
             format!(
-                "{path} is a snapshot of format {}; skep {} knows formats up to 1",
+                "{path} is a snapshot of format {}; skep {} supports formats up to 1",
                 char::from(format).escape_default(),
                 env!("CARGO_PKG_VERSION")
             ),
@@ -139,7 +139,7 @@ impl SnapshotFile {
         self.check_mark()?;
         let mut reader = self.reader(MARK.len() as u64, self.body()?);
         let header = read_delimited(&mut reader)?
-            .ok_or_else(|| malformed(format!("snapshot {} is cut off", self.path.display())))?;
+            .ok_or_else(|| malformed(format!("snapshot {} is truncated", self.path.display())))?;
         let header = RaftSnapshotHeader::decode(header.as_slice())
             .map_err(|error| malformed(format!("snapshot header: {error}")))?;
         Ok((header_in(header)?, reader))
@@ -173,7 +173,7 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
             return if shift == 0 {
                 Ok(None)
             } else {
-                Err(malformed("a snapshot record is cut off"))
+                Err(malformed("snapshot record is truncated"))
             };
         }
         let [byte] = byte;
@@ -183,16 +183,16 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
         }
         shift += 7;
         if shift > 56 {
-            return Err(malformed("a snapshot record has an impossible length"));
+            return Err(malformed("snapshot record has an invalid length"));
         }
     }
     if length > RECORD_BYTES_MAX {
-        return Err(malformed("a snapshot record has an impossible length"));
+        return Err(malformed("snapshot record has an invalid length"));
     }
     let mut bytes = Vec::new();
     reader.by_ref().take(length).read_to_end(&mut bytes)?;
     if bytes.len() as u64 != length {
-        return Err(malformed("a snapshot record is cut off"));
+        return Err(malformed("snapshot record is truncated"));
     }
     Ok(Some(bytes))
 }

@@ -44,7 +44,7 @@ impl Disk {
         let path = crate::keys::path(self.0.path());
         match ManagerKeys::load(&path).unwrap() {
             Some(Found::Open(keys)) => keys,
-            Some(Found::Locked(_)) => panic!("nobody locked it"),
+            Some(Found::Locked(_)) => panic!("the keys are unexpectedly locked"),
             None => ManagerKeys::create(&path, false).unwrap(),
         }
     }
@@ -53,7 +53,7 @@ impl Disk {
     pub fn wait_closed(&self) {
         let deadline = Instant::now() + Duration::from_secs(20);
         while self.1.iter().any(|store| !store.is_closed()) {
-            assert!(Instant::now() < deadline, "a store stays open");
+            assert!(Instant::now() < deadline, "a store is still open");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -92,7 +92,7 @@ fn a_second_daemon_on_the_same_folder_is_refused() {
     let error = disk.open().map(|_| ()).unwrap_err();
     assert_eq!(error.code(), Code::Precondition);
     assert!(
-        error.message.contains("another skep daemon uses"),
+        error.message.contains("another skep daemon is using"),
         "{error}"
     );
 }

@@ -27,7 +27,7 @@ async fn everything_acknowledged_survives_the_death_of_all_managers() {
 async fn a_group_is_founded_once() {
     let mut swarm = Swarm::founded().await;
     let again = swarm.at(1).found(super::founding(), by()).await;
-    assert!(again.unwrap_err().message.contains("in a swarm already"));
+    assert!(again.unwrap_err().message.contains("part of a swarm"));
     swarm.at(1).shutdown().await.unwrap();
     swarm.kill(1);
     // The Raft id on the manager's disk wins over the configured one.
@@ -76,7 +76,7 @@ async fn a_disk_without_a_swarm_founds_none_by_force() {
     config.force_new_cluster = true;
     let refused = crate::consensus::Consensus::start(config).await;
     let error = refused.map(|_| ()).unwrap_err();
-    assert!(error.message.contains("holds no swarm"), "{error}");
+    assert!(error.message.contains("no swarm state"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -34,7 +34,7 @@ async fn place(places: &Arc<Semaphore>, call: &Call, others: &str) -> Result<Own
     let place = tokio::time::timeout_at(call.deadline.into(), place).await;
     place.ok().and_then(Result::ok).ok_or_else(|| {
         let message = format!("this manager is busy with other {others}");
-        Error::new(Code::Exhausted, message).hint("ask again in a moment, or another manager")
+        Error::new(Code::Exhausted, message).hint("try again in a moment, or use another manager")
     })
 }
 
@@ -50,7 +50,7 @@ async fn run<T: Send + 'static>(
         work()
     });
     done.await
-        .map_err(|error| Error::internal(format!("the {what} was not finished: {error}")))?
+        .map_err(|error| Error::internal(format!("the {what} did not complete: {error}")))?
 }
 
 impl ControlService {
@@ -126,9 +126,9 @@ impl ControlService {
         let place = self.plans.clone().try_acquire_owned().map_err(|_| {
             Error::new(
                 Code::Exhausted,
-                format!("this manager makes {PLANS_MAX} plans already"),
+                format!("this manager is already computing {PLANS_MAX} plans"),
             )
-            .hint("ask again in a moment, or another manager")
+            .hint("try again in a moment, or use another manager")
         })?;
         let mut write = request
             .write
@@ -151,9 +151,9 @@ impl ControlService {
     ) -> Result<CheckResponse> {
         let count = asked.writes.len();
         if count > CHECKED_MAX {
-            let message = format!("are {count}, and one check has {CHECKED_MAX} at most");
+            let message = format!("at most {CHECKED_MAX} are allowed per check, got {count}");
             return Err(Error::invalid("writes", message)
-                .hint("deploy it in parts, each as a stack of its own"));
+                .hint("split it into several stacks"));
         }
         for write in &mut asked.writes {
             admit(write, &call, &self.parts.node_id)?;
@@ -170,8 +170,8 @@ impl ControlService {
             // After the deadline the caller is gone, so the remaining writes are not checked.
             let in_time = |write| match Instant::now() < call.deadline {
                 true => Ok(write),
-                false => Err(Error::new(Code::Timeout, "the check takes too long")
-                    .hint("ask another manager, or deploy in parts")),
+                false => Err(Error::new(Code::Timeout, "the check timed out")
+                    .hint("try another manager, or deploy in parts")),
             };
             let refused = check::refused(
                 &call.rights,

@@ -23,7 +23,7 @@ pub(super) async fn open(parts: &Parts, world: &World, volume: &str) -> Result<R
     let file = world.volume(volume).and_then(|v| v.backup.as_ref());
     let file = file.filter(|file| !file.node_id.is_empty() && file.path.starts_with('/'));
     let file = file.ok_or_else(|| {
-        let text = format!("no manager has written the newest backup of {volume} to a directory");
+        let text = format!("no manager has written the latest backup of {volume} to a directory");
         Error::new(Code::NotFound, text)
     })?;
     let asked = ReadBackup {
@@ -34,7 +34,7 @@ pub(super) async fn open(parts: &Parts, world: &World, volume: &str) -> Result<R
     let nodes = world.node(&file.node_id).into_iter().chain(others);
     let is_ready = |node: &&Arc<Node>| node.state() == NodeState::Ready;
     let nodes: Vec<&Arc<Node>> = nodes.filter(is_ready).collect();
-    let mut reason = format!("{} does not answer", file.host);
+    let mut reason = format!("{} is not responding", file.host);
     for node in nodes {
         match tokio::time::timeout(OPEN_TIMEOUT, open_on(parts, node, asked.clone())).await {
             Ok(Ok(responses)) => return Ok(responses),
@@ -60,6 +60,6 @@ async fn open_on(parts: &Parts, node: &Node, asked: ReadBackup) -> Result<Respon
     let object = format!("node {}", names.hostname);
     let mut responses = with_names(responses.await?, names, object);
     let first = responses.next().await;
-    let first = first.ok_or_else(|| Error::unavailable("the connection to the node broke"))??;
+    let first = first.ok_or_else(|| Error::unavailable("the connection to the node was lost"))??;
     Ok(stream::iter([Ok(first)]).chain(responses).boxed())
 }

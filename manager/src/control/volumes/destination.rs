@@ -112,12 +112,12 @@ fn problem(asked: &TryBackupDestination, mut hosts: Vec<&str>, reason: &str) -> 
     let (action, remedy) = match asked.directory.as_str() {
         "" => (
             "run the backup command".to_owned(),
-            "install what it needs on every manager, or correct it: skep swarm update \
+            "install its dependencies on every manager, or fix it: skep swarm update \
              --backup-command COMMAND",
         ),
         directory => (
             format!("write backups to {directory}"),
-            "create or mount it on every manager, or name another one: skep swarm update \
+            "create or mount it on every manager, or choose another: skep swarm update \
              --backup-to DIRECTORY",
         ),
     };

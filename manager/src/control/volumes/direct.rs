@@ -39,7 +39,7 @@ impl Direct {
         let volume = write.name.clone();
         let begun = async {
             let addr = peer_addr(from);
-            let addr = addr.ok_or_else(|| Error::precondition("it listens for no other nodes"))?;
+            let addr = addr.ok_or_else(|| Error::precondition("the node does not accept connections from other nodes"))?;
             let offer = OfferVolume {
                 read: Some(read),
                 reader: to.id().to_owned(),
@@ -67,7 +67,7 @@ impl Direct {
             Err(error) if error.is_retryable() => Err(error),
             Err(error) => {
                 let (from, to) = (from.hostname(), to.hostname());
-                tracing::info!(volume, from, to, %error, "a volume does not go from node to node");
+                tracing::info!(volume, from, to, %error, "direct volume transfer failed");
                 Ok(None)
             }
         }
@@ -91,11 +91,11 @@ impl Direct {
 
 async fn first(from: &mut Receiver) -> Result<bytes::Bytes> {
     let data = from.next(BEGIN_TIMEOUT).await?;
-    let data = data.ok_or_else(|| Error::new(Code::Internal, "the node's answer is empty"))?;
+    let data = data.ok_or_else(|| Error::new(Code::Internal, "the node sent an empty response"))?;
     Ok(data.data)
 }
 
 fn decoded(data: &[u8]) -> Result<FetchedVolume> {
     let decoded = FetchedVolume::decode(data);
-    decoded.map_err(|error| Error::internal(format!("the node's answer is unclear: {error}")))
+    decoded.map_err(|error| Error::internal(format!("invalid response from the node: {error}")))
 }

@@ -47,7 +47,7 @@ impl Line {
 impl Sender {
     async fn say(&self, item: reach_request::Item) -> Result<()> {
         let request = ReachRequest { item: Some(item) };
-        let gone = |_| Error::unavailable("the connection to the node broke");
+        let gone = |_| Error::unavailable("the connection to the node was lost");
         self.0.send(request).await.map_err(gone)
     }
 
@@ -79,7 +79,7 @@ impl Receiver {
                 Some(Some(Item::End(end))) if end.error.is_empty() => return Ok(None),
                 Some(Some(Item::End(end))) => return Err(Error::precondition(end.error)),
                 Some(Some(Item::Reached(_)) | None) => {}
-                None => return Err(Error::unavailable("the connection to the node broke")),
+                None => return Err(Error::unavailable("the connection to the node was lost")),
             }
         }
     }

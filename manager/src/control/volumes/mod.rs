@@ -171,13 +171,13 @@ async fn of_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Vol
             }
         }
         let list = VolumeList::decode(data.as_slice());
-        list.map_err(|error| Error::internal(format!("the node's answer is unclear: {error}")))
+        list.map_err(|error| Error::internal(format!("invalid response from the node: {error}")))
     };
     match tokio::time::timeout(limit, asked).await {
         Ok(list) => Ok(list?.volumes),
         Err(_) => Err(Error::new(
             Code::Timeout,
-            format!("the node did not answer within {limit:?}"),
+            format!("the node did not respond within {limit:?}"),
         )),
     }
 }
@@ -191,15 +191,15 @@ pub(super) async fn reach(
     requests: Requests,
 ) -> Result<Responses> {
     if let Some(What::OfferVolume(_) | What::FetchVolume(_)) = &reach.what {
-        let text = "only managers have nodes give volumes to each other";
-        return Err(Error::permission(text).hint("skep volume move does it"));
+        let text = "only managers may start a volume transfer between nodes";
+        return Err(Error::permission(text).hint("use skep volume move"));
     }
     match &reach.what {
         Some(What::ReadBackup(asked)) => {
             return backup_file::open(parts, world, &asked.volume).await;
         }
         Some(What::TryBackupDestination(_)) => {
-            let text = "only managers try the destination of backups";
+            let text = "only managers may test the backup destination";
             return Err(Error::permission(text).hint("skep explain shows the result"));
         }
         _ => {}
@@ -220,14 +220,14 @@ pub(super) async fn reach(
             let name = &asked.name;
             return Err(
                 Error::precondition(format!("volume {name} is being moved")).hint(format!(
-                    "wait until that is done; skep explain {name} shows the progress"
+                    "wait for the move to finish; skep explain {name} shows the progress"
                 )),
             );
         }
         _ => {}
     }
     let (who, what) = (who(caller), what(&reach));
-    tracing::info!(who, node = name, what, "a node is reached");
+    tracing::info!(who, node = name, what, "node accessed");
     reach.node = node.id().to_owned();
     let mut responses = parts.reach.reach(reach, requests, false).await?;
     if let Some(volume) = removed.filter(|_| world.knows_volumes()) {

@@ -148,9 +148,9 @@ async fn raise_level(parts: &Parts, world: &World) {
         match write(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
             Ok(()) => tracing::info!(
                 level,
-                "raised the state's level, to keep track of volumes and owners"
+                "raised the state level to track volumes and owners"
             ),
-            Err(error) => tracing::warn!(%error, level, "cannot raise the state's level"),
+            Err(error) => tracing::warn!(%error, level, "cannot raise the state level"),
         }
     }
 }
@@ -218,7 +218,7 @@ async fn carry_out(parts: &Parts, permits: &Semaphore, volume: &str, id: &str) {
         () = mover.record_progress() => None,
     };
     if let Some(error) = failed {
-        tracing::warn!(%error, volume, "a move failed");
+        tracing::warn!(%error, volume, "volume move failed");
         // If this is lost, the move is tried again.
         let _ = mover.report(Event::Failed, error.message).await;
     }
@@ -303,7 +303,8 @@ impl Mover<'_> {
             return Ok(());
         }
         Err(Error::precondition(format!(
-            "{host} has another volume {name}; if nobody needs it: skep volume rm {host}/{name}"
+            "{host} already has a different volume named {name}; if it is not needed: skep volume \
+             rm {host}/{name}"
         )))
     }
 

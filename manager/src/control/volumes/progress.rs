@@ -47,7 +47,7 @@ pub async fn begin(
         let volume = volume.ok_or_else(|| Error::not_found("volume", &name))?;
         if volume.driver != "local" || !volume.options.is_empty() {
             let text =
-                format!("volume {name} cannot be moved: it has a driver or options of its own");
+                format!("volume {name} cannot be moved: it has a custom driver or options");
             return Err(Error::precondition(text));
         }
     }
@@ -55,7 +55,7 @@ pub async fn begin(
         who = who(caller),
         volume = name,
         to = asked.to,
-        "asked to move a volume"
+        "volume move requested"
     );
     let change = ChangeVolume {
         name: name.clone(),
@@ -174,7 +174,7 @@ fn outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Result<V
             Err(Error::precondition(format!(
                 "the volume has moved, but its old copy is still on {host}"
             ))
-            .hint("it is deleted as soon as no container holds it"))
+            .hint("it will be deleted as soon as no container uses it"))
         }
         (Stage::Done, _) => Ok(message(moving, volume_moved::Stage::Done)),
         _ => Err(failure(moving)),

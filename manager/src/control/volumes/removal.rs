@@ -36,7 +36,7 @@ pub(super) fn check(world: &World, node: &Node, asked: &mut RemoveVolume) -> Res
         ))
         .on(format!("volume {name}"))
         .hint(format!(
-            "remove the service, or give the data up first: {give_up}"
+            "remove the service, or abandon the data first: {give_up}"
         )));
     }
     let Some(record) = record else {

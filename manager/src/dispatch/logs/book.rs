@@ -147,7 +147,7 @@ impl Book {
         for (node_id, task_ids) in self.uncovered(wanted, &session_of, now_ns) {
             match session_of(&node_id) {
                 Some(session) => self.ask(&node_id, session, task_ids, now_ns, &mut next),
-                None => self.miss(&node_id, "it has no connection to the leader"),
+                None => self.miss(&node_id, "it is not connected to the leader"),
             }
         }
         for (node_id, (reason, said)) in &mut self.missing {
@@ -287,9 +287,9 @@ impl Book {
             part.state = State::Lost;
             next.stop.push((id.clone(), part.node_id.clone()));
             if session.is_none() {
-                lost.push((part.node_id.clone(), "its connection to the leader broke"));
+                lost.push((part.node_id.clone(), "it lost its connection to the leader"));
             } else if late {
-                lost.push((part.node_id.clone(), "it did not answer within 5 s"));
+                lost.push((part.node_id.clone(), "it did not respond within 5 s"));
             }
         }
         for (node_id, reason) in lost {
@@ -333,7 +333,7 @@ impl Book {
         if !self.request.follow {
             let attempts = self.attempts.entry(node_id.to_owned()).or_default();
             if *attempts >= ATTEMPTS_MAX {
-                self.miss(node_id, "its stream of lines keeps breaking");
+                self.miss(node_id, "its log stream keeps failing");
                 return;
             }
             *attempts += 1;

@@ -68,9 +68,9 @@ pub(super) fn subscribe(
         if subscriptions.len() >= SUBSCRIPTIONS_MAX {
             return Err(Error::new(
                 Code::Exhausted,
-                format!("{SUBSCRIPTIONS_MAX} log streams are open already"),
+                format!("{SUBSCRIPTIONS_MAX} log streams are already open"),
             )
-            .hint("end one of them and try again"));
+            .hint("close one of them and try again"));
         }
         subscriptions.insert(serial, subscription.clone());
     }

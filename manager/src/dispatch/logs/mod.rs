@@ -42,8 +42,8 @@ impl Target {
     fn resolve(world: &World, request: &LogsRequest) -> Result<Self> {
         if !request.stdout && !request.stderr {
             return Err(
-                Error::invalid("stdout", "neither stdout nor stderr is asked for")
-                    .hint("ask for at least one of them"),
+                Error::invalid("stdout", "neither stdout nor stderr was requested")
+                    .hint("request at least one of them"),
             );
         }
         if !request.labels.is_empty() {

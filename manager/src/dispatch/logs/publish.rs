@@ -28,7 +28,7 @@ pub async fn publish(
     let Some(mut message) = first.await.map_err(|_| {
         Status::from(Error::invalid(
             "subscription_id",
-            format!("no first message within {FIRST_TIMEOUT:?}"),
+            format!("no initial message within {FIRST_TIMEOUT:?}"),
         ))
     })??
     else {

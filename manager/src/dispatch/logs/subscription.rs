@@ -153,7 +153,7 @@ pub(super) async fn drive(reign: &Reign, subscription: &Subscription) {
         }
     }
     if lost {
-        let error = Error::unavailable("the leader changed while logs were read");
+        let error = Error::unavailable("the leader changed while streaming logs");
         let _ = tokio::time::timeout(LAST_WORDS_TIMEOUT, subscription.out.send(Err(error))).await;
     }
 }
@@ -195,7 +195,7 @@ async fn look_on(reign: &Reign, subscription: &Subscription) {
                 .filter(|session| session.serial == serial)
                 .is_some_and(|session| session.mailbox.subscribe(ask));
             if !told {
-                let outcome = Outcome::Missing("it could not be asked".to_owned());
+                let outcome = Outcome::Missing("the log request could not be sent to it".to_owned());
                 subscription.book().end(&part, outcome, now_ns);
                 subscription.changed.notify_one();
             }

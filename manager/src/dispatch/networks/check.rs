@@ -35,7 +35,7 @@ impl Dispatcher {
         let ask = client.check_networks(forward(CheckNetworksRequest {}));
         match tokio::time::timeout(ANSWER_TIMEOUT, ask).await {
             Ok(answer) => Ok(answer?.into_inner()),
-            Err(_) => Err(Error::unavailable("the leader does not answer")),
+            Err(_) => Err(Error::unavailable("the leader is not responding")),
         }
     }
 }
@@ -86,13 +86,13 @@ fn link_fault(here: &str, hostname: &str, other: &Unheard) -> String {
     let addr = &other.addr;
     if other.small {
         return format!(
-            "large packets do not pass to {hostname}: let packets of 1500 bytes pass between \
-             {here} and {addr}, or make networks with --opt com.docker.network.driver.mtu=N"
+            "large packets do not reach {hostname}: allow 1500-byte packets between {here} and \
+             {addr}, or create networks with --opt com.docker.network.driver.mtu=N"
         );
     }
     format!(
-        "nothing of networks passes to {hostname}: open the data path port (UDP 4789) between \
-         {here} and {addr}, both ways; where it is open, the network card may spoil checksums \
-         (ethtool -K DEVICE tx off)"
+        "no overlay traffic reaches {hostname}: open the data path port (UDP 4789) between {here} \
+         and {addr} in both directions; if it is open, the network card may be corrupting \
+         checksums (ethtool -K DEVICE tx off)"
     )
 }

@@ -94,15 +94,15 @@ impl Registries {
     pub async fn digest(&self, image: &str, auth: &str) -> Result<String, Fault> {
         let asked = tokio::time::timeout(TIMEOUT, self.asked(image, credentials(auth))).await;
         asked.unwrap_or_else(|_| {
-            let why = format!("has not answered within {} s", TIMEOUT.as_secs());
+            let why = format!("did not respond within {} s", TIMEOUT.as_secs());
             Err(Fault::Unreachable(why))
         })
     }
 
     async fn asked(&self, image: &str, credentials: Credentials) -> Result<String, Fault> {
         let odd = |why: &str| Fault::Unreachable(why.to_owned());
-        let (url, repository) = manifest(image).ok_or_else(|| odd("cannot be asked: no tag"))?;
-        let mut uri: Uri = url.parse().map_err(|_| odd("has no valid address"))?;
+        let (url, repository) = manifest(image).ok_or_else(|| odd("cannot be queried: the image has no tag"))?;
+        let mut uri: Uri = url.parse().map_err(|_| odd("has an invalid address"))?;
         let mut credentials = Some(credentials);
         let mut authorization = None;
         for _ in 0..REQUESTS_MAX {
@@ -122,7 +122,7 @@ impl Registries {
                     let digest = text("docker-content-digest").filter(|d| d.starts_with("sha256:"));
                     return digest
                         .map(str::to_owned)
-                        .ok_or_else(|| odd("names no digest"));
+                        .ok_or_else(|| odd("returned no digest"));
                 }
                 StatusCode::UNAUTHORIZED if authorization.is_none() => {
                     let challenge = text(WWW_AUTHENTICATE.as_str()).unwrap_or_default();
@@ -130,12 +130,12 @@ impl Registries {
                     authorization = Some(self.authorized(challenge, &repository, &own).await?);
                 }
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                    return Err(Fault::Denied(format!("refuses access ({status})")));
+                    return Err(Fault::Denied(format!("denied access ({status})")));
                 }
                 StatusCode::TOO_MANY_REQUESTS => return Err(limited(&headers)),
                 status if status.is_redirection() => {
                     let to = text(LOCATION.as_str()).unwrap_or_default();
-                    let next = redirected(&uri, to).ok_or_else(|| odd("redirects to nowhere"))?;
+                    let next = redirected(&uri, to).ok_or_else(|| odd("sent an invalid redirect"))?;
                     if next.authority() != uri.authority() {
                         // Credentials are for the registry that the image names.
                         (authorization, credentials) = (None, None);
@@ -143,10 +143,10 @@ impl Registries {
                     uri = next;
                 }
                 StatusCode::NOT_FOUND => return Err(odd("has no such image")),
-                status => return Err(odd(&format!("answers {status}"))),
+                status => return Err(odd(&format!("responded with {status}"))),
             }
         }
-        Err(odd("redirects without end"))
+        Err(odd("sent too many redirects"))
     }
 
     /// Returns the `Authorization` header that a challenge asks for.
@@ -169,12 +169,12 @@ impl Registries {
         };
         let (scheme, parameters) = challenge.split_once(' ').unwrap_or((challenge, ""));
         if scheme.eq_ignore_ascii_case("basic") {
-            return basic.ok_or_else(|| denied("wants credentials"));
+            return basic.ok_or_else(|| denied("requires credentials"));
         }
         let realm = parameter(parameters, "realm").unwrap_or_default();
         let uri: Uri = realm.parse().unwrap_or_default();
         if !scheme.eq_ignore_ascii_case("bearer") || uri.scheme_str() != Some("https") {
-            return Err(denied("wants credentials in an unknown way"));
+            return Err(denied("requires an unsupported authentication scheme"));
         }
         let encoded = |text: &str| text.bytes().map(escaped).collect::<String>();
         let service = encoded(&parameter(parameters, "service").unwrap_or_default());
@@ -201,7 +201,7 @@ impl Registries {
             return Err(limited(&headers));
         }
         if !status.is_success() {
-            return Err(Fault::Denied(format!("gives no access ({status})")));
+            return Err(Fault::Denied(format!("refused to issue a token ({status})")));
         }
         let token: Token = serde_json::from_slice(&body).unwrap_or_default();
         match [token.token, token.access_token]
@@ -209,7 +209,7 @@ impl Registries {
             .find(|t| !t.is_empty())
         {
             Some(token) => header(format!("Bearer {token}")),
-            None => Err(denied("answers no token")),
+            None => Err(denied("returned no token")),
         }
     }
 
@@ -258,7 +258,7 @@ fn limited(headers: &HeaderMap) -> Fault {
 fn header(text: String) -> Result<HeaderValue, Fault> {
     let value = HeaderValue::from_str(&text);
     let mut value =
-        value.map_err(|_| Fault::Denied("cannot be given these credentials".to_owned()))?;
+        value.map_err(|_| Fault::Denied("cannot be sent these credentials: invalid characters".to_owned()))?;
     value.set_sensitive(true);
     Ok(value)
 }

@@ -96,7 +96,7 @@ async fn a_refusal_is_told_apart_from_a_limit() {
                 "HTTP/1.1 401 Unauthorized\r\nwww-authenticate: Basic realm=\"x\"\r\n\
                content-length: 0\r\n\r\n",
             ],
-            Fault::Denied("wants credentials".to_owned()),
+            Fault::Denied("requires credentials".to_owned()),
         ),
         (
             &["HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n"],
