@@ -231,7 +231,8 @@ fn failure(places: Vec<Place>) -> Error {
     .hint(failures.first().map_or(REACH, |error| error.hint.as_str()))
 }
 
-const REACH: &str = "use the address of a running manager, and check that its port (2377/tcp) is reachable from \
+const REACH: &str =
+    "use the address of a running manager, and check that its port (2377/tcp) is reachable from \
      this host";
 
 fn hint(error: &Error) -> &'static str {

@@ -285,7 +285,8 @@ impl Work {
         if !is_news {
             tracing::debug!(%error, "cannot renew this node's certificate yet");
         } else if self.has_expired() {
-            tracing::error!(%error, hint = error.hint, "this node's certificate has expired and has not been renewed yet; retrying");
+            tracing::error!(%error, hint = error.hint,
+                "this node's certificate has expired and has not been renewed yet; retrying");
         } else {
             tracing::warn!(%error, "cannot renew this node's certificate yet");
         }

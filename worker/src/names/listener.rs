@@ -37,7 +37,7 @@ const TCP: &str = "TCP";
 
 /// Answers DNS queries on one address of one network until it is dropped.
 #[derive(Debug)]
-pub struct Listener(#[expect(dead_code, reason = "held so that dropping it aborts the tasks")] JoinSet<()>);
+pub struct Listener(#[expect(dead_code, reason = "aborts its tasks on drop")] JoinSet<()>);
 
 /// Answers the queries that arrive at a socket.
 pub trait Resolver: Send + Sync + 'static {

@@ -44,7 +44,8 @@ const FORGET_DELAY: Duration = Duration::from_millis(500);
 /// Maximum containers with DNS faults in a report.
 const CONTAINER_FAULTS_MAX: usize = 16;
 /// Warning when stale connections remain.
-const UNFORGOTTEN: &str = "cannot delete stale tracked connections: clients that reuse their source port may not reach \
+const UNFORGOTTEN: &str =
+    "cannot delete stale tracked connections: clients that reuse their source port may not reach \
      services that have changed";
 
 /// Reconciles networks until the Tokio task is aborted. The kernel's state stays.
@@ -76,7 +77,8 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
     };
     let mut tables = networks.tables();
     let mut notices = Notices::open()
-        .inspect_err(|error| tracing::warn!(%error, "kernel change notifications are unavailable; polling instead"))
+        .inspect_err(|error| tracing::warn!(%error,
+            "kernel change notifications are unavailable; polling instead"))
         .ok();
     let (mut looked_at, mut look_at) = (Instant::now(), Instant::now());
     let mut unheard = networks.unheard.subscribe();

@@ -9,7 +9,8 @@ use super::Session;
 use crate::store::Known;
 
 /// Error of a host that was refused.
-pub(super) const DUPLICATE: &str = "another host has the same identity (a cloned machine, for example) and holds this node's \
+pub(super) const DUPLICATE: &str =
+    "another host has the same identity (a cloned machine, for example) and holds this node's \
      session, so this host runs no tasks. To make it a separate node: skep swarm leave, then join \
      again. To use it instead of the other host: stop the daemon there, then restart it here";
 

@@ -328,7 +328,8 @@ impl Session {
                         }
                     };
                     if message.term < known.term {
-                        return format!("manager {addr} sent a message from stale term {}", message.term);
+                        let term = message.term;
+                        return format!("manager {addr} sent a message from stale term {term}");
                     }
                     if message.term > known.term {
                         known.term = message.term;

@@ -220,7 +220,8 @@ impl Store {
         {
             tracing::error!(%error, folder = %self.folder.display(),
                 "cannot save tasks to disk, retrying: they keep running, but after a daemon \
-                 restart they will wait for a leader; free some space, or make the folder writable");
+                 restart they will wait for a leader; free some space, or make \
+                 the folder writable");
         }
         failed.is_none()
     }

@@ -195,7 +195,8 @@ impl Replacing {
 impl Drop for Replacing {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.new_content()) {
-            tracing::warn!(%error, folder = %self.new_content().display(), "failed to remove a temporary folder");
+            tracing::warn!(%error, folder = %self.new_content().display(),
+                "failed to remove a temporary folder");
         }
         // Closing the file is not enough: a child process that was just forked still has it open.
         let _ = self.folder.unlock();

@@ -63,7 +63,8 @@ pub fn fault() -> Option<String> {
     (ANSWER.get() == Some(&false)).then(|| FAULT.to_owned())
 }
 
-const FAULT: &str = "this host refuses connections to services with no tasks instead of holding them: its kernel \
+const FAULT: &str =
+    "this host refuses connections to services with no tasks instead of holding them: its kernel \
      has no nfnetlink_log or nft_log";
 
 fn is_accepted() -> Result<(), String> {

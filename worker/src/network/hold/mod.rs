@@ -48,7 +48,8 @@ pub async fn keep(networks: Arc<Networks>) {
             Err(error) => Err(error),
         };
         if let Err(error) = held {
-            tracing::warn!(%error, "cannot hold connections: services with no tasks will not start on demand");
+            tracing::warn!(%error,
+                "cannot hold connections: services with no tasks will not start on demand");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -109,7 +110,8 @@ fn advance(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: bool) -> b
         };
         let waited_ms = held.waited_ns / 1_000_000;
         let (client, connections) = (&held.client, packets.len());
-        tracing::info!(service = name, %client, waited_ms, connections, "released held connections: a task is ready");
+        tracing::info!(service = name, %client, waited_ms, connections,
+            "released held connections: a task is ready");
         let again = packets.iter();
         let again = again.filter(|packet| is_redirected(&group.service, packet.server.port()));
         send_all(again.filter_map(|packet| Some((packet.server.ip(), packet.again()?))));
@@ -161,7 +163,8 @@ fn send_all(packets: impl Iterator<Item = (IpAddr, Vec<u8>)>) {
             open.send_to(&packet, &SocketAddr::new(to, 0).into())
         });
         if let Err(error) = sent {
-            tracing::debug!(%error, %to, "failed to send a held packet; the client will retransmit it");
+            tracing::debug!(%error, %to,
+                "failed to send a held packet; the client will retransmit it");
         }
     }
 }
