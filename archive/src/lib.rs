@@ -106,7 +106,7 @@ impl<R> Bounded<R> {
                 // The last part may be empty, to give the file's size. All others come with data,
                 // and memory for them grows no faster than that.
                 if self.empty > 1 {
-                    return Err(self.refused("the list of a file's holes has parts without data"));
+                    return Err(self.refused("a sparse file map has empty entries"));
                 }
                 match list.is_extended() {
                     true => self.turn_to(0, Part::Holes, BLOCK_BYTES),
@@ -129,10 +129,10 @@ impl<R> Bounded<R> {
         };
         let kind = header.entry_type();
         let what = match kind {
-            EntryType::GNULongName => "the name of a file",
-            EntryType::GNULongLink => "the target of a link",
-            EntryType::XHeader => "the list of a file's attributes",
-            EntryType::XGlobalHeader => "the comment on all files",
+            EntryType::GNULongName => "a file name",
+            EntryType::GNULongLink => "a link target",
+            EntryType::XHeader => "an extended header",
+            EntryType::XGlobalHeader => "a global header",
             _ => {
                 let data = padded(self.size.take().unwrap_or(size));
                 self.empty = 0;
@@ -146,7 +146,7 @@ impl<R> Bounded<R> {
             }
         };
         if size > NOTE_BYTES_MAX {
-            let text = format!("{what} has {size} bytes, and the limit is {NOTE_BYTES_MAX}");
+            let text = format!("{what} is {size} bytes long; the limit is {NOTE_BYTES_MAX}");
             return Err(self.refused(&text));
         }
         // In archives older than these kinds, they are files like any other.
@@ -262,7 +262,7 @@ mod tests {
         archive.append(&file, list.as_bytes().as_slice()).unwrap();
         let archive = archive.into_inner().unwrap();
         let error = entries(Bounded::new(archive.as_slice())).unwrap_err();
-        assert!(error.to_string().contains("holes"), "{error}");
+        assert!(error.to_string().contains("sparse file map"), "{error}");
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl<T> Writer<T> {
         if matches!(sent, Err(SendTimeoutError::Timeout(_)))
             && let Some(waiting) = self.waiting.upgrade()
         {
-            tracing::debug!(pause = ?self.pause_max, "a caller stopped reading: ending its answer");
+            tracing::debug!(pause = ?self.pause_max, "client stopped reading; closing its response stream");
             let mut waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
             waiting.close();
             while waiting.try_recv().is_ok() {}

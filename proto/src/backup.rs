@@ -119,7 +119,7 @@ impl Decoder {
             return if rest.is_empty() {
                 Ok(None)
             } else {
-                Err(damaged("something follows its end"))
+                Err(damaged("unexpected data after the end"))
             };
         }
         let Some((start, end)) = delimited(rest)? else {
@@ -127,7 +127,7 @@ impl Decoder {
         };
         let message = rest.get(start..end).unwrap_or_default();
         let entry = BackupEntry::decode(message)
-            .map_err(|error| damaged(&format!("a part of it cannot be read: {error}")))?;
+            .map_err(|error| damaged(&format!("cannot read a record: {error}")))?;
         self.at += end;
         match (self.stage, entry.entry) {
             (Stage::Head, Some(backup_entry::Entry::Head(head))) => {
@@ -149,13 +149,13 @@ impl Decoder {
             (Stage::Objects, _) if !entry.kind.is_empty() => Err(Error::new(
                 crate::Code::Unsupported,
                 format!(
-                    "it contains an object of the kind {:?}, which skep {} does not know",
+                    "it contains an object of kind {:?}, which skep {} does not support",
                     entry.kind,
                     env!("CARGO_PKG_VERSION")
                 ),
             )
             .hint("use the version of skep that wrote it, or a newer one")),
-            _ => Err(damaged("its parts are not in order")),
+            _ => Err(damaged("its records are out of order")),
         }
     }
 
@@ -202,12 +202,12 @@ impl Decoder {
 }
 
 fn foreign() -> Error {
-    Error::precondition("it is no backup of a swarm").hint("skep swarm backup FILE writes one")
+    Error::precondition("it is not a swarm backup").hint("create one with skep swarm backup FILE")
 }
 
 fn damaged(what: &str) -> Error {
     Error::precondition(format!("it is damaged or incomplete: {what}"))
-        .hint("use another backup, or copy this one again from where it was written")
+        .hint("use another backup, or copy this one again from its original location")
 }
 
 /// Returns start and end of the first message in `bytes`; `None` if it is not complete.
@@ -223,11 +223,11 @@ fn delimited(bytes: &[u8]) -> Result<Option<(usize, usize)>> {
             break;
         }
         if start > 4 {
-            return Err(damaged("a part has an impossible length"));
+            return Err(damaged("invalid record length"));
         }
     }
     if length > ENTRY_BYTES_MAX {
-        return Err(damaged("a part has an impossible length"));
+        return Err(damaged("invalid record length"));
     }
     let end = start + usize::try_from(length).unwrap_or(usize::MAX - start);
     Ok((end <= bytes.len()).then_some((start, end)))
@@ -335,14 +335,14 @@ mod tests {
             b"skep backup one 1\n",
         ] {
             let error = read(bytes, 50).unwrap_err();
-            assert!(error.message.contains("no backup"), "{error}");
+            assert!(error.message.contains("not a swarm backup"), "{error}");
         }
         let endless = [MARK, &[b'1'; 500]].concat();
         assert!(
             read(&endless, 50)
                 .unwrap_err()
                 .message
-                .contains("no backup")
+                .contains("not a swarm backup")
         );
         let huge = [first_line().as_bytes(), &[0xff; 9]].concat();
         assert!(read(&huge, 50).unwrap_err().message.contains("length"));

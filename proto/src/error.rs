@@ -35,7 +35,7 @@ impl Error {
     pub fn not_found(kind: &str, reference: &str) -> Self {
         Self::new(Code::NotFound, format!("{kind} {reference} not found"))
             .on(format!("{kind} {reference}"))
-            .hint(format!("skep {kind} ls lists what there is"))
+            .hint(format!("run skep {kind} ls to list them"))
     }
 
     /// Valid request that the current state does not allow.

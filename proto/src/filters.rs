@@ -14,7 +14,7 @@ pub fn check(terms: &[FilterTerm]) -> Result<()> {
         return Err(Error::invalid(
             "filters",
             format!(
-                "there are {} filters; at most {TERMS_MAX} are allowed",
+                "has {} filters; at most {TERMS_MAX} are allowed",
                 terms.len()
             ),
         ));

@@ -39,19 +39,19 @@ impl Format {
     pub fn open(&self, folder: &Path) -> Result<()> {
         let failed = |error: io::Error| {
             Error::precondition(format!("cannot use {}: {error}", folder.display()))
-                .hint("the folder must be on a writable disk with room; nothing in it is lost")
+                .hint("the directory must be on a writable disk with free space; no data was lost")
         };
         let newest = self.newest();
         let mut format = match self.read(folder)? {
             Some((format, version)) if format > newest => {
                 let own = env!("CARGO_PKG_VERSION");
                 return Err(Error::precondition(format!(
-                    "{} has format {format}, written by skep {version}; skep {own} knows formats \
-                     up to {newest}",
+                    "{} has format {format}, written by skep {version}; skep {own} supports \
+                     formats up to {newest}",
                     folder.display()
                 ))
                 .hint(format!(
-                    "nothing was changed: install skep {version} or newer on this host again"
+                    "nothing was changed: reinstall skep {version} or newer on this host"
                 )));
             }
             Some((format, _)) if format == newest => return Ok(()),
@@ -72,7 +72,7 @@ impl Format {
         let path = folder.join(FILE);
         let unreadable = |why: &str| {
             Error::precondition(format!("cannot read {}: {why}", path.display())).hint(
-                "bring the file back from a backup of the folder; the data beside it is untouched",
+                "restore the file from a backup of the directory; the other data is untouched",
             )
         };
         let text = match fs::read_to_string(&path) {
@@ -85,10 +85,10 @@ impl Format {
         match words.as_slice() {
             ["skep", name, format, version] if *name == self.name => {
                 let format = format.parse().ok().filter(|format| *format > 0);
-                let format = format.ok_or_else(|| unreadable("it names no format"))?;
+                let format = format.ok_or_else(|| unreadable("it has no format number"))?;
                 Ok(Some((format, (*version).to_owned())))
             }
-            _ => Err(unreadable("it names no format")),
+            _ => Err(unreadable("it has no format number")),
         }
     }
 

@@ -132,9 +132,9 @@ fn header(mut auth: Auth, registry: &str) -> Result<String> {
                 .ok_or_else(|| {
                     Error::invalid(
                         "--with-registry-auth",
-                        format!("the credentials for {registry} are not readable"),
+                        format!("cannot read the credentials for {registry}"),
                     )
-                    .hint(format!("docker login {registry} writes them anew"))
+                    .hint(format!("run docker login {registry} to store them again"))
                 })?;
         auth.username = user.to_owned();
         auth.password = password.trim_end_matches('\0').to_owned();
@@ -168,7 +168,7 @@ async fn ask(helper: &str, registry: &str) -> Result<Option<Auth>> {
     };
     let output = tokio::time::timeout(HELPER_TIMEOUT, answer)
         .await
-        .map_err(|_| failed(format!("no answer within {HELPER_TIMEOUT:?}")))?
+        .map_err(|_| failed(format!("no response within {HELPER_TIMEOUT:?}")))?
         .map_err(|e| failed(e.to_string()))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
@@ -178,7 +178,7 @@ async fn ask(helper: &str, registry: &str) -> Result<Option<Auth>> {
         };
     }
     let secret: Secret =
-        serde_json::from_slice(&output.stdout).map_err(|e| failed(format!("its answer: {e}")))?;
+        serde_json::from_slice(&output.stdout).map_err(|e| failed(format!("invalid response: {e}")))?;
     Ok(Some(match secret.username.as_str() {
         "<token>" => Auth {
             identitytoken: secret.secret,

@@ -48,7 +48,7 @@ pub fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     SystemRandom::new()
         .fill(&mut bytes)
-        .map_err(|_| Error::internal("the operating system gives no random bytes"))?;
+        .map_err(|_| Error::internal("cannot get random bytes from the operating system"))?;
     Ok(bytes)
 }
 
@@ -135,7 +135,7 @@ fn once() -> Nonce {
 }
 
 fn unusable() -> Error {
-    Error::internal("a sealing key cannot be used")
+    Error::internal("invalid sealing key")
 }
 
 impl PartialEq for Key {

@@ -137,7 +137,7 @@ pub fn expand_file(
         Ok(text) => Ok(text.into_bytes()),
         // The error message may quote a secret that a function received.
         Err(fault) if reading.saw_secret() => Err(Fault {
-            message: "it cannot be filled in (a secret may be in the reason, which is not shown)"
+            message: "cannot expand the template (the reason is hidden because it may contain a secret)"
                 .to_owned(),
             ..fault
         }),
@@ -199,7 +199,7 @@ fn validate(text: &str, functions: &[(&str, Func)], bytes_max: usize) -> Result<
         .map_err(|fault| match Instant::now() < until {
             true => fault,
             false => Fault {
-                message: "it takes too long to fill in".to_owned(),
+                message: "template expansion timed out".to_owned(),
                 ..fault
             },
         })
@@ -324,8 +324,8 @@ fn run(
         return Err(Fault {
             line: 1,
             column: 1,
-            message: "a label that the service does not have is read as a field; \
-                      index .Service.Labels \"KEY\" gives an empty text instead"
+            message: "the template reads a label that the service does not have; index .Service.Labels \
+                 \"KEY\" returns an empty string instead"
                 .to_owned(),
         });
     }
@@ -391,7 +391,7 @@ fn look_up(
 ) -> Result<Value, FuncError> {
     let [Value::String(name)] = arguments else {
         return Err(FuncError::Generic(format!(
-            "{function} takes one name, in quotes"
+            "{function} takes one quoted name"
         )));
     };
     let found = READING.with_borrow_mut(|state| {
@@ -444,7 +444,7 @@ impl Contents for Anything {
 }
 
 fn not_text(data: &[u8], error: &Utf8Error) -> Fault {
-    let message = "a template has to be text (UTF-8)";
+    let message = "a template must be UTF-8 text";
     fault(data, error.valid_up_to(), message)
 }
 

@@ -12,7 +12,7 @@ const VERSION: &str = "1";
 const DIGEST_LEN: usize = 50;
 const SECRET_LEN: usize = 25;
 const HINT: &str =
-    "on a manager, skep swarm join-token worker (or manager) prints the whole command";
+    "on a manager, skep swarm join-token worker (or manager) prints the full command";
 
 /// Length of a token's secret, in random bytes.
 pub const SECRET_BYTES: usize = 16;
@@ -63,18 +63,18 @@ impl JoinToken {
         let (version, digest, secret) = match parts.as_slice() {
             [PREFIX, version, digest, secret] => (*version, *digest, *secret),
             [PREFIX, "2", ..] => {
-                return wrong("is of Swarm's FIPS mode (SWMTKN-2), which is not supported".into());
+                return wrong("is a Swarm FIPS token (SWMTKN-2), which is not supported".into());
             }
             [PREFIX, rest @ ..] => {
                 return wrong(format!(
-                    "has {} parts after SWMTKN, not the 3 of SWMTKN-1-<digest>-<secret>",
+                    "has {} parts after SWMTKN; expected 3, as in SWMTKN-1-<digest>-<secret>",
                     rest.len()
                 ));
             }
-            _ => return wrong("is no join token: one begins with SWMTKN-1-".to_owned()),
+            _ => return wrong("is not a join token: it must start with SWMTKN-1-".to_owned()),
         };
         if version != VERSION {
-            return wrong("has an unknown version: only SWMTKN-1 is known".to_owned());
+            return wrong("has an unknown version: only SWMTKN-1 is supported".to_owned());
         }
         for (what, part, len) in [
             ("digest", digest, DIGEST_LEN),
@@ -82,13 +82,14 @@ impl JoinToken {
         ] {
             if part.len() != len {
                 return wrong(format!(
-                    "has a {what} of {} characters instead of {len}: some of it is missing or too much",
+                    "has a {what} of {} characters instead of {len}: check that it was copied \
+                     exactly",
                     part.len()
                 ));
             }
             if !base36::is_base36(part) {
                 return wrong(format!(
-                    "has a {what} with other characters than 0-9 and a-z"
+                    "has a {what} with characters other than 0-9 and a-z"
                 ));
             }
         }
@@ -156,7 +157,7 @@ mod tests {
         let upper = good.to_uppercase();
         for (text, said) in [
             ("", "is empty"),
-            ("hello", "begins with SWMTKN-1-"),
+            ("hello", "must start with SWMTKN-1-"),
             ("SWMTKN-1-abc", "2 parts"),
             ("SWMTKN-2-1-a-b", "FIPS"),
             ("SWMTKN-3-a-b", "unknown version"),

@@ -8,7 +8,7 @@ use crate::seal::{KEY_BYTES, Key};
 use crate::{Error, Result};
 
 const PREFIX: &str = "SWMKEY-1-";
-const HINT: &str = "on a manager that is not locked, skep swarm unlock-key shows it";
+const HINT: &str = "run skep swarm unlock-key on an unlocked manager to show it";
 
 /// Key that encrypts the managers' own keys, while autolock is on.
 #[derive(Clone, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl UnlockKey {
         let Some(rest) = text.strip_prefix(PREFIX) else {
             let said = match text.split('-').next() {
                 Some("SWMTKN") => "is a join token, not an unlock key",
-                _ => "is no unlock key: one begins with SWMKEY-1-",
+                _ => "is not an unlock key: it must start with SWMKEY-1-",
             };
             return Err(wrong(said.to_owned()));
         };
@@ -45,7 +45,7 @@ impl UnlockKey {
             .map_err(|_| wrong("is not base64 after SWMKEY-1-".to_owned()))?;
         Self::from_bytes(&bytes).map_err(|_| {
             wrong(format!(
-                "holds {} bytes instead of {KEY_BYTES}: some of it is missing or too much",
+                "has {} bytes instead of {KEY_BYTES}: check that it was copied exactly",
                 bytes.len()
             ))
         })
@@ -87,7 +87,7 @@ mod tests {
     fn a_malformed_key_is_told_what_is_wrong_and_not_repeated() {
         for (text, said) in [
             ("", "is empty"),
-            ("hunter2", "begins with SWMKEY-1-"),
+            ("hunter2", "must start with SWMKEY-1-"),
             ("SWMTKN-1-a-b", "join token"),
             ("SWMKEY-1-BwcHBw", "4 bytes"),
             ("SWMKEY-1-§§§§", "not base64"),

@@ -144,13 +144,13 @@ fn a_rollback_and_a_new_revision_are_judged_by_their_result() {
     refused(
         &swarm,
         &Verb::UpdateFile(content.clone()),
-        "mounts /etc of the host",
+        "mounts the host path /etc",
     );
     content.keep_services = true;
     refused(
         &swarm,
         &Verb::UpdateFile(content.clone()),
-        "mounts /etc of the host",
+        "mounts the host path /etc",
     );
     allowed(&mut swarm, scale("shop_web", 2));
 
@@ -263,7 +263,7 @@ fn ports_and_subnets_of_hosts_are_refused() {
     swarm.put(host);
     let publishing = |port| create(service("shop_web", "shop", |spec| publish(spec, port)));
     for (port, why) in [
-        (22, "port for ssh"),
+        (22, "SSH port"),
         (7946, "Skep uses it"),
         (5432, "listens on it"),
     ] {
@@ -280,7 +280,7 @@ fn ports_and_subnets_of_hosts_are_refused() {
     refused(
         &swarm,
         &network("shop_a", "shop", Some("203.0.113.0/24")),
-        "is not private",
+        "is not a private range",
     );
     allowed(&mut swarm, network("shop_a", "shop", Some("172.28.0.0/16")));
 }
@@ -294,7 +294,7 @@ fn a_grant_limits_what_is_new() {
         join(spec, "pay_default", "db")
     })));
     for (alias, why) in [
-        ("db", "a name of service pay_db"),
+        ("db", "belongs to service pay_db"),
         ("api.example.test", "contains a dot"),
     ] {
         refused(

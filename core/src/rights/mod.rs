@@ -120,7 +120,7 @@ impl Rights {
                 .on(format!("context {name}"))
                 .hint(
                     "try again in a moment; if the swarm was restored from an older backup, an \
-                     administrator has to create the context again",
+                     administrator must create the context again",
                 ),
         )
     }
@@ -138,8 +138,8 @@ impl Rights {
         let (own, least) = (self.role.word(), least.word());
         Err(
             Error::permission(format!("the role {own} does not allow {action}")).hint(format!(
-                "{action} needs the role {least}: skep context create NAME --role {least}, by an \
-                 administrator on a manager"
+                "{action} needs the role {least}; an administrator can run this on a manager: \
+                 skep context create NAME --role {least}"
             )),
         )
     }
@@ -172,7 +172,7 @@ impl Rights {
         let deed = Deed::of(world, verb);
         if deed.least == ContextRole::Unspecified && !self.is_full() {
             return Err(Error::permission(
-                "only the managers themselves may say this",
+                "only managers may send this request",
             ));
         }
         let is_short = self.role < deed.least && deed.least == ContextRole::Deployer;

@@ -166,7 +166,7 @@ impl Outcome<'_> {
             if grows && total > limit {
                 let total = quota.format(total);
                 return Err(Error::permission(format!(
-                    "this exceeds {rule}: it would use {total}"
+                    "the change exceeds {rule}: it would use {total}"
                 ))
                 .hint(format!(
                     "an administrator can raise it: skep stack grant {stack} --{name} {total}"
@@ -255,7 +255,7 @@ fn same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
         (None, None) => Ok(()),
         (Some(old), Some(new)) if old.is_same_as(new) => Ok(()),
         _ => Err(Error::permission(format!(
-            "a deployer cannot change which object of Kubernetes' API {} holds",
+            "a deployer cannot change which Kubernetes object {} holds",
             old.name
         ))
         .hint(NEEDS_OPERATOR)),
@@ -282,7 +282,7 @@ fn unbounded(quota: Quota, service: &Service) -> Option<String> {
         .iter()
         .any(|s| s.concurrency() == Concurrency::Allow)
     {
-        return Some("the runs of a job do not overlap".to_owned());
+        return Some("job runs do not overlap".to_owned());
     }
     let is_unset = quota != Quota::Replicas && quota.per_container(spec).any(|amount| amount == 0);
     is_unset.then(|| format!("every container sets --{}", quota.name()))

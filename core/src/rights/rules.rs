@@ -98,7 +98,7 @@ fn lowest_oom_score(spec: &ServiceSpec) -> i64 {
 }
 
 fn unknown(rule: &str) -> Error {
-    Error::internal(format!("the table of fields names the unknown rule {rule}"))
+    Error::internal(format!("unknown rule {rule} in the field table"))
 }
 
 impl Candidate<'_> {
@@ -202,7 +202,7 @@ impl Candidate<'_> {
             let (source, driver) = (&mount.source, mount.volume_driver.as_str());
             match mount.r#type() {
                 MountType::Bind => {
-                    return Err(host_access(&format!("mounts {source} of the host")));
+                    return Err(host_access(&format!("mounts the host path {source}")));
                 }
                 MountType::Volume if !["", "local"].contains(&driver) => {
                     return Err(host_access(&format!("uses the volume driver {driver}")));
@@ -321,7 +321,7 @@ impl Candidate<'_> {
         }
         let refused = |what: String| {
             let message =
-                format!("on the network {name} of another owner, a deployer cannot {what}");
+                format!("network {name} has another owner, so a deployer cannot {what}");
             Err(Error::permission(message).hint(NEEDS_OPERATOR))
         };
         let fixed = |on: &NetworkAttachment| (on.virtual_addr.clone(), on.addrs.clone());
@@ -337,7 +337,7 @@ impl Candidate<'_> {
             }
             if let Some(user) = self.name_user(network, bare) {
                 return refused(format!(
-                    "answer to {bare}, which is a name of service {user}"
+                    "use the name {bare}, which belongs to service {user}"
                 ));
             }
         }
@@ -372,7 +372,7 @@ fn port_user(world: &World, protocol: PortProtocol, number: u32) -> Option<Strin
     let tunnel = tunnel.unwrap_or(DATA_PATH_PORT_DEFAULT);
     let is_own = match protocol {
         PortProtocol::Tcp if number == SSH_PORT => {
-            return Some("it is the hosts' port for ssh".to_owned());
+            return Some("it is the hosts' SSH port".to_owned());
         }
         PortProtocol::Tcp => SKEP_TCP_PORTS.contains(&number),
         // Encrypted traffic uses the port after the tunnel's.
@@ -405,13 +405,13 @@ pub(super) fn apply_to_network(rule: &str, world: &World, spec: &NetworkSpec) ->
         let refused = |why: String| {
             Err(
                 Error::permission(format!("a deployer cannot use the subnet {net}: {why}")).hint(
-                    format!("leave it out to have a free one chosen; otherwise {NEEDS_OPERATOR}"),
+                    format!("omit the subnet to have a free one allocated; otherwise {NEEDS_OPERATOR}"),
                 ),
             )
         };
         if !private.iter().any(|range| range.contains(&net)) {
             return refused(
-                "it is not private, and hosts could no longer reach its addresses".to_owned(),
+                "it is not a private range, and hosts could no longer reach its addresses".to_owned(),
             );
         }
         for node in world.nodes() {

@@ -49,7 +49,7 @@ pub(super) fn check_target(rights: &Rights, world: &World, verb: &Verb) -> Resul
         }
         Verb::ChangeVolume(verb) => rights.holds_volume(world, &verb.name),
         // The role of a deployer does not allow any other.
-        _ => Err(Error::permission("this is not for deployers")),
+        _ => Err(Error::permission("deployers cannot perform this operation")),
     }
 }
 

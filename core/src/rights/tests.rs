@@ -394,7 +394,7 @@ fn a_revoked_name_is_refused_until_it_is_created_again() {
     }
     assert_eq!(
         swarm.ok(revoke()).warnings,
-        ["context ann was revoked before"]
+        ["context ann was already revoked"]
     );
     swarm.ok(record(grant(all, i64::MAX - 1)));
     assert_eq!(of(&swarm, all, i64::MAX - 1), Ok(all));

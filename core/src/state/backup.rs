@@ -39,8 +39,9 @@ const NAME_ID_LEN: usize = 12;
 pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
     if schedule.cron.trim().is_empty() {
         return Err(
-            Error::invalid(format!("{field}.cron"), "is missing: when are backups due?")
-                .hint("--backup-schedule \"0 3 * * *\"; alone and empty, it switches them off"),
+            Error::invalid(format!("{field}.cron"), "is missing: backups need a schedule")
+                .hint("for example --backup-schedule \"0 3 * * *\"; an empty value with no other \
+                     backup flags disables backups"),
         );
     }
     timetable(field, &schedule.cron, &schedule.timezone)?;
@@ -49,40 +50,41 @@ pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
     let at = format!("{field}.directory");
     check::text(&at, &schedule.directory)?;
     match (schedule.directory.as_str(), schedule.command.trim()) {
-        ("", "") => Err(Error::invalid(at, "is missing: where do backups go?").hint(
-            "--backup-to /srv/backup, a directory on every manager, or --backup-command COMMAND",
+        ("", "") => Err(Error::invalid(at, "is missing: backups need a destination").hint(
+            "use --backup-to /srv/backup (a directory on every manager) or --backup-command \
+             COMMAND",
         )),
         ("", _) if schedule.keep.is_some() => Err(Error::invalid(
             format!("{field}.keep"),
-            "is for a directory: what a command has stored is not known here",
+            "only applies to a directory: Skep cannot track the backups that a command stores",
         )
-        .hint("let the command remove old backups, or name a directory with --backup-to")),
+        .hint("have the command remove old backups, or set a directory with --backup-to")),
         ("", _) => Ok(()),
         (_, "") if !schedule.directory.starts_with('/') => Err(Error::invalid(
             at,
-            format!("{:?} is no absolute path", schedule.directory),
+            format!("{:?} is not an absolute path", schedule.directory),
         )
-        .hint("begin it with /, as it is on the managers")),
+        .hint("use the full path on the managers, starting with /")),
         (_, "") => match schedule.keep {
             Some(keep) if !(1..=KEEP_MAX).contains(&keep) => Err(Error::invalid(
                 format!("{field}.keep"),
-                format!("is {keep}; it can be from 1 to {KEEP_MAX}"),
+                format!("must be between 1 and {KEEP_MAX}, got {keep}"),
             )),
             _ => Ok(()),
         },
         _ => Err(check::conflict(
             &at,
             &format!("{field}.command"),
-            "says where backups go",
+            "sets the backup destination",
         )),
     }
 }
 
 fn recipients(field: &str, keys: &[String]) -> Result<()> {
-    let hint = "--backup-recipient age1…; `skep swarm backup keygen > backup.key` makes a key, to \
-                be kept away from the swarm";
+    let hint = "use --backup-recipient age1…; `skep swarm backup keygen > backup.key` generates a key, \
+         which must be stored outside the swarm";
     if keys.is_empty() {
-        return Err(Error::invalid(field, "is empty: whose key opens the backups?").hint(hint));
+        return Err(Error::invalid(field, "is empty: backups need a public key to encrypt to").hint(hint));
     }
     if keys.len() > RECIPIENTS_MAX {
         return Err(Error::invalid(
@@ -102,7 +104,7 @@ fn recipients(field: &str, keys: &[String]) -> Result<()> {
         // The text is not repeated, as it could be a private key.
         Some(index) => Err(Error::invalid(
             format!("{field}[{index}]"),
-            "is no public key of age, which begins with age1 and has 62 characters",
+            "is not an age public key (62 characters, starting with age1)",
         )
         .hint(hint)),
     }

@@ -27,15 +27,15 @@ pub(super) fn conflict(field: &str, other: &str, what: impl AsRef<str>) -> Error
 /// Creates an error about two fields that contradict each
 /// other, because with `other` the field `field` has no effect.
 pub(super) fn pair(field: &str, other: &str, what: &str) -> Error {
-    Error::invalid(field, format!("{what}: it contradicts {other}"))
-        .hint(format!("change or remove one of {other} and {field}"))
+    Error::invalid(field, format!("{what}; conflicts with {other}"))
+        .hint(format!("change or remove either {other} or {field}"))
 }
 
 /// Parses an enum value from a request.
 pub(super) fn known<E: Words + TryFrom<i32>>(field: &str, value: i32) -> Result<E> {
     E::try_from(value).map_err(|_| {
-        Error::invalid(field, format!("{value} is not a value it can have"))
-            .hint(format!("it can be {}", E::all_words()))
+        Error::invalid(field, format!("unsupported value {value}"))
+            .hint(format!("valid values: {}", E::all_words()))
     })
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn word(field: &str, value: &str) -> Result<()> {
     if value.chars().any(|c| c.is_whitespace() || c.is_control()) {
         return Err(Error::invalid(
             field,
-            format!("{value:?} contains a blank or a control character"),
+            format!("{value:?} contains whitespace or a control character"),
         ));
     }
     Ok(())
@@ -70,7 +70,7 @@ pub(super) fn duration(field: &str, value: Nanos) -> Result<()> {
     if value < 0 {
         return Err(Error::invalid(
             field,
-            "is negative; a duration is 0 or more",
+            "must not be negative",
         ));
     }
     if value > DURATION_NS_MAX {
@@ -89,7 +89,7 @@ pub(super) fn duration_from(field: &str, value: Nanos, least_ns: Nanos) -> Resul
         return Err(Error::invalid(
             field,
             format!(
-                "is {value} ns; it is 0 or at least {} ms",
+                "is {value} ns; must be 0 or at least {} ms",
                 least_ns / 1_000_000
             ),
         ));
@@ -111,12 +111,12 @@ pub(super) fn labels(field: &str, labels: &BTreeMap<String, String>) -> Result<(
     for (key, value) in labels {
         let at = format!("{field}[{key:?}]");
         if key.is_empty() {
-            return Err(Error::invalid(field, "has a label without a key"));
+            return Err(Error::invalid(field, "has a label with an empty key"));
         }
         if key.contains('=') || key.chars().any(char::is_control) {
             return Err(Error::invalid(
                 at,
-                "a label's key has no = and no control character",
+                "a label key must not contain = or control characters",
             ));
         }
         text(&at, key)?;
@@ -127,7 +127,7 @@ pub(super) fn labels(field: &str, labels: &BTreeMap<String, String>) -> Result<(
 
 /// Checks a DNS label, which Swarm requires as a service's name.
 pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
-    let hint = "use letters, digits and, in between, - and _; at most 63 characters";
+    let hint = "use at most 63 letters, digits, - and _, starting and ending with a letter or digit";
     if value.is_empty() {
         return Err(Error::invalid(field, "a name must be provided").hint(hint));
     }
@@ -166,7 +166,7 @@ pub(super) fn absolute_path(field: &str, value: &str) -> Result<()> {
         ));
     }
     if value.split('/').any(|part| part == "..") {
-        return Err(Error::invalid(field, format!("{value:?} goes up with ..")));
+        return Err(Error::invalid(field, format!("{value:?} must not contain ..")));
     }
     Ok(())
 }

@@ -57,7 +57,7 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
                 spec.name
             ),
         )
-        .hint(format!("leave it {NAME:?}")));
+        .hint(format!("keep the name {NAME:?}")));
     }
     check::labels("labels", &spec.labels)?;
     if let Some(limit) = spec.task_history_limit
@@ -65,7 +65,8 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
     {
         return Err(Error::invalid(
             "task_history_limit",
-            format!("is {limit}; it is at most {TASK_HISTORY_LIMIT_MAX}, or negative to keep all"),
+            format!("is {limit}; must be at most {TASK_HISTORY_LIMIT_MAX}, or negative to keep all \
+                 tasks"),
         ));
     }
     if let Some(period) = spec.heartbeat_period_ns
@@ -73,7 +74,7 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
     {
         return Err(Error::invalid(
             "heartbeat_period_ns",
-            format!("is {period} ns; it lies between 50 ms and 60 s"),
+            format!("is {period} ns; must be between 50 ms and 60 s"),
         ));
     }
     if let Some(driver) = &spec.log_driver {
@@ -94,9 +95,9 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
     if (1..FORGET_NODES_AFTER_NS_MIN).contains(&forget_after) {
         return Err(Error::invalid(
             "forget_nodes_after_ns",
-            "is less than an hour: hosts that only restart or are repaired would be removed",
+            "must be at least an hour, or hosts would be removed during a reboot or repair",
         )
-        .hint("for example 24h; 0 removes none"));
+        .hint("for example 24h; 0 disables removal"));
     }
     if let Some(rebalance) = &spec.rebalance {
         validate_rebalance(rebalance)?;
@@ -113,7 +114,7 @@ fn validate_rebalance(rebalance: &Rebalance) -> Result<()> {
         if cool_down < REBALANCE_COOL_DOWN_NS_MIN {
             return Err(Error::invalid(
                 "rebalance.cool_down_ns",
-                format!("is {cool_down} ns; it is at least 1 s"),
+                format!("is {cool_down} ns; must be at least 1 s"),
             ));
         }
     }
@@ -121,7 +122,7 @@ fn validate_rebalance(rebalance: &Rebalance) -> Result<()> {
         return Err(Error::invalid(
             "rebalance.max_moves",
             format!(
-                "is {}; at most {REBALANCE_MOVES_MAX} tasks are moved in one round",
+                "is {}; at most {REBALANCE_MOVES_MAX} tasks can be moved per round",
                 rebalance.max_moves
             ),
         ));
@@ -184,9 +185,9 @@ pub fn keep_founded(old: &ClusterSpec, new: &mut ClusterSpec) -> Result<()> {
         None => Ok(()),
         Some((field, _)) => Err(Error::invalid(
             *field,
-            "is fixed when a swarm is founded: networks are made of it",
+            "cannot be changed after the swarm is initialised: networks depend on it",
         )
-        .hint("`skep network create --subnet` takes a subnet from anywhere")),
+        .hint("`skep network create --subnet` accepts subnets outside the pool")),
     }
 }
 
@@ -205,7 +206,7 @@ pub fn settle_unlock_key(cluster: &mut Cluster, rotate: bool, secret: &[u8]) -> 
             return Err(
                 Error::precondition("cannot rotate because autolock is not turned on")
                     .at("rotate_unlock_key")
-                    .hint("skep swarm update --autolock turns it on, with a new key"),
+                    .hint("skep swarm update --autolock enables it and generates a new key"),
             );
         }
         return Ok(());
@@ -241,7 +242,7 @@ pub fn join_token(field: &str, digest: &str, secret: &str) -> Result<String> {
     match JoinToken::parse(&token) {
         Ok(_) => Ok(token),
         // The token is a secret, so the error does not repeat it.
-        Err(_) => Err(Error::invalid(field, "is no secret of a join token")),
+        Err(_) => Err(Error::invalid(field, "is not a valid join token secret")),
     }
 }
 
@@ -275,7 +276,7 @@ pub fn validate_root(root: &RootCa) -> Result<()> {
         ("root_ca.key_pem", &root.key_pem),
     ] {
         if !value.starts_with(b"-----BEGIN ") {
-            return Err(Error::invalid(field, "is no PEM text"));
+            return Err(Error::invalid(field, "is not PEM-encoded"));
         }
     }
     if root.digest != root_digest(&root.cert_pem) {
@@ -292,7 +293,7 @@ fn validate_token(field: &str, digest: &str, token: &str) -> Result<()> {
         Ok(token) if token.digest() == digest => Ok(()),
         _ => Err(Error::invalid(
             field,
-            "is not a token of this root certificate",
+            "does not match the root certificate",
         )),
     }
 }

@@ -61,7 +61,7 @@ pub fn accepted(world: &World, number: u32, said: &NodeDescription) -> Result<No
         host_addr(&at("data_addr"), &said.data_addr)?;
     }
     if u16::try_from(said.peer_port).is_err() {
-        let text = format!("{} is no port", said.peer_port);
+        let text = format!("{} is not a valid port", said.peer_port);
         return Err(Error::invalid(at("peer_port"), text));
     }
     if let Some(Encryption {
@@ -72,7 +72,7 @@ pub fn accepted(world: &World, number: u32, said: &NodeDescription) -> Result<No
     {
         for key in [key, next_key] {
             if !key.is_empty() && key.len() != KEY_BYTES {
-                let text = format!("a key has {KEY_BYTES} bytes, not {}", key.len());
+                let text = format!("a key must be {KEY_BYTES} bytes long, got {}", key.len());
                 return Err(Error::invalid(at("encryption"), text));
             }
         }
@@ -165,7 +165,7 @@ fn generic(at: &str, resources: &[GenericResource]) -> Result<()> {
 
 fn most(field: &str, what: &str, has: usize, max: usize) -> Result<()> {
     if has > max {
-        let text = format!("has {has} {what}; at most {max} are taken");
+        let text = format!("has {has} {what}; at most {max} are allowed");
         return Err(Error::invalid(field, text));
     }
     Ok(())
@@ -181,7 +181,7 @@ fn name(field: &str, value: &str, max: usize) -> Result<()> {
 
 fn amount(field: &str, value: i64) -> Result<()> {
     if !(0..=AMOUNT_MAX).contains(&value) {
-        return Err(Error::invalid(field, format!("{value} is no amount")));
+        return Err(Error::invalid(field, format!("{value} is not a valid amount")));
     }
     Ok(())
 }
@@ -195,7 +195,7 @@ fn host_addr(field: &str, value: &str) -> Result<()> {
     let shown: String = value.chars().take(NAME_LEN_MAX).collect();
     Err(Error::invalid(
         field,
-        format!("{shown:?} is no address of a host"),
+        format!("{shown:?} is not a host address"),
     ))
 }
 

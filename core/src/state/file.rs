@@ -32,7 +32,7 @@ pub type File = Arc<dyn Filed + Send + Sync>;
 pub fn kind(value: i32) -> Result<Kind> {
     match Kind::try_from(value) {
         Ok(kind @ (Kind::Secret | Kind::Config)) => Ok(kind),
-        _ => Err(Error::invalid("kind", "is neither secret nor config")),
+        _ => Err(Error::invalid("kind", "must be secret or config")),
     }
 }
 
@@ -55,13 +55,13 @@ pub fn validate(kind: Kind, spec: &FileSpec) -> Result<()> {
         "" => Ok(()),
         TEMPLATING => template::check_file(&spec.data).map_err(|fault| {
             Error::invalid("spec.data", fault.to_string())
-                .hint("without --template-driver the data is taken as it is")
+                .hint("without --template-driver the data is used verbatim")
         }),
         other => Err(Error::invalid(
             "spec.templating",
             format!("unrecognized template type {other:?}"),
         )
-        .hint(format!("it can be {TEMPLATING}, or empty"))),
+        .hint(format!("use {TEMPLATING}, or leave it empty"))),
     }
 }
 
@@ -72,7 +72,7 @@ pub fn validate_labels(spec: &FileSpec) -> Result<()> {
     if bytes > LABELS_BYTES_MAX {
         return Err(Error::invalid(
             "spec.labels",
-            format!("have {bytes} bytes; at most {LABELS_BYTES_MAX} are allowed"),
+            format!("total {bytes} bytes; at most {LABELS_BYTES_MAX} are allowed"),
         ));
     }
     Ok(())

@@ -49,8 +49,8 @@ pub fn wanted_role(node: &Node) -> Role {
 pub fn manager_addr(text: &str, present: &str) -> Result<String> {
     let wrong = |why: &str| {
         Error::invalid("addr", format!("{text:?} {why}")).hint(
-            "an address or a name at which the other managers reach it, with or without a port: \
-             m1.example:2377",
+            "use an address or host name that the other managers can reach, with an optional \
+             port: m1.example:2377",
         )
     };
     let kept = present.rsplit_once(':').map_or("2377", |(_, port)| port);
@@ -61,18 +61,18 @@ pub fn manager_addr(text: &str, present: &str) -> Result<String> {
         match rest.strip_prefix(':') {
             Some(port) => (host, port),
             None if rest.is_empty() => (host, kept),
-            None => return Err(wrong("has something after the ]")),
+            None => return Err(wrong("has unexpected text after the ]")),
         }
     } else {
         text.rsplit_once(':').unwrap_or((text, kept))
     };
     let port: u16 = port.parse().unwrap_or(0);
     if port == 0 {
-        return Err(wrong("has no valid port"));
+        return Err(wrong("has an invalid port"));
     }
     match host.parse::<IpAddr>() {
         Ok(ip) if ip.is_unspecified() || ip.is_multicast() => {
-            Err(wrong("is no address of a single host"))
+            Err(wrong("is not a unicast address"))
         }
         Ok(ip) => Ok(SocketAddr::new(ip, port).to_string()),
         Err(_) if is_host_name(host) => Ok(format!("{host}:{port}")),
@@ -104,7 +104,7 @@ pub fn validate_id(field: &str, id: &str) -> Result<()> {
     }
     Err(Error::invalid(
         field,
-        format!("{id:?} is not an id: 1 to 64 lower-case letters and digits"),
+        format!("{id:?} is not a valid id: expected 1 to 64 lower-case letters and digits"),
     ))
 }
 

@@ -21,10 +21,10 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
     if let Some(founded) = context.world.cluster() {
         return Err(Error::new(
             Code::Exists,
-            format!("this swarm was founded already: its id is {}", founded.id()),
+            format!("this swarm is already initialised: its id is {}", founded.id()),
         )
         .on(OBJECT)
-        .hint("to found another one, leave this one first: skep swarm leave --force"));
+        .hint("to create a new swarm, leave this one first: skep swarm leave --force"));
     }
     let asked = verb
         .cluster
@@ -35,7 +35,7 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
     cluster::validate(&spec).map_err(|e| e.on(OBJECT))?;
     let (root, tokens) = root_and_tokens(asked.root_ca.as_ref(), asked.join_tokens.as_ref())?;
     let first = verb.node.as_ref().ok_or_else(|| {
-        Error::invalid("node", "is missing").hint("a swarm begins with its first manager")
+        Error::invalid("node", "is missing").hint("a swarm needs a first manager")
     })?;
     node::validate_id("node.meta.id", first.id())?;
     let mut node_spec = first.spec.clone().unwrap_or_default();
@@ -82,7 +82,7 @@ fn first_manager(context: &Context<'_>, first: &Node, spec: NodeSpec) -> Node {
         manager,
         status: Some(first.status.clone().unwrap_or_else(|| NodeStatus {
             state: NodeState::Unknown.into(),
-            message: "founded the swarm; its worker is not heard of yet".to_owned(),
+            message: "initialised the swarm; its worker has not connected yet".to_owned(),
             since_ns: context.now,
             ..NodeStatus::default()
         })),
@@ -184,7 +184,7 @@ pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Ex
     if verb.level > LEVEL {
         return Err(Error::invalid(
             "level",
-            format!("is {}; this version knows up to {LEVEL}", verb.level),
+            format!("is {}; this version supports up to {LEVEL}", verb.level),
         ));
     }
     let changes = match verb.level > context.world.level() {
@@ -200,14 +200,15 @@ pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Ex
 fn begin(present: &RootCa, new: &RootCa) -> Result<()> {
     if !present.previous_pem.is_empty() {
         return Err(Error::precondition(
-            "the root is being exchanged already: some nodes have yet to renew",
+            "a root CA rotation is already in progress: some nodes have not renewed their \
+             certificates yet",
         )
         .on(OBJECT)
-        .hint("bring nodes that are down back, or remove them: skep node ls"));
+        .hint("bring back the nodes that are down, or remove them: skep node ls"));
     }
     if new.previous_pem != present.cert_pem || new.cross_pem.is_empty() {
         return Err(Error::precondition(
-            "the new root does not follow the present one: it was exchanged in between",
+            "the new root CA does not succeed the current one, which was rotated in the meantime",
         )
         .on(OBJECT)
         .hint("run `skep swarm ca --rotate` again"));
@@ -218,7 +219,7 @@ fn begin(present: &RootCa, new: &RootCa) -> Result<()> {
 fn end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> Result<()> {
     if !root.previous_pem.is_empty() {
         return Err(
-            Error::invalid("root_ca.previous_pem", "is of a root that is not new").on(OBJECT),
+            Error::invalid("root_ca.previous_pem", "must be empty to finish a rotation").on(OBJECT),
         );
     }
     let trust = trust_digest(found);
@@ -229,10 +230,10 @@ fn end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> Result<()> {
         .count();
     if behind > 0 {
         return Err(Error::precondition(format!(
-            "{behind} nodes do not trust the new root yet: the old one is still needed"
+            "{behind} nodes do not trust the new root CA yet: the old one is still needed"
         ))
         .on(OBJECT)
-        .hint("bring nodes that are down back, or remove them: skep node ls"));
+        .hint("bring back the nodes that are down, or remove them: skep node ls"));
     }
     Ok(())
 }
@@ -242,7 +243,7 @@ pub(super) fn founded<'a>(context: &Context<'a>) -> Result<&'a Arc<Cluster>> {
     context
         .world
         .cluster()
-        .ok_or_else(|| Error::precondition("this swarm has not been founded yet"))
+        .ok_or_else(|| Error::precondition("this swarm has not been initialised yet"))
 }
 
 fn root_and_tokens<'a>(

@@ -10,7 +10,7 @@ pub(super) fn check(field: &str, constraints: &[String]) -> Result<()> {
         Constraint::parse(constraint).map_err(|error| {
             error
                 .at(format!("{field}[{i}]"))
-                .hint(format!("write KEY==VALUE or KEY!=VALUE; keys are {KEYS}"))
+                .hint(format!("use KEY==VALUE or KEY!=VALUE; keys are {KEYS}"))
         })?;
     }
     Ok(())

@@ -36,17 +36,17 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
     let has_scope = !grant.stacks.is_empty() || !grant.prefixes.is_empty();
     match grant.role() {
         ContextRole::Unspecified => {
-            return Err(Error::invalid("role", "is none that this version knows")
-                .hint("it can be viewer, deployer, operator or administrator"));
+            return Err(Error::invalid("role", "is not supported by this version")
+                .hint("valid values: viewer, deployer, operator, administrator"));
         }
         ContextRole::Deployer if !has_scope => {
             return Err(Error::invalid("role", "a deployer needs a scope")
-                .hint("--stack NAME for a stack, --prefix TEXT for names that begin so"));
+                .hint("use --stack NAME for a stack, or --prefix TEXT for names that start with TEXT"));
         }
         ContextRole::Deployer => {}
         _ if has_scope => {
-            return Err(Error::invalid("role", "only a deployer has a scope")
-                .hint("--role deployer, or no --stack and --prefix"));
+            return Err(Error::invalid("role", "only a deployer can have a scope")
+                .hint("use --role deployer, or omit --stack and --prefix"));
         }
         _ => {}
     }
@@ -67,7 +67,8 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
             return Err(Error::invalid(
                 field,
                 format!(
-                    "{bad:?} cannot begin a name: use 1 to {SCOPE_NAME_LEN_MAX} letters, digits, - and _"
+                    "{bad:?} is not a valid name prefix: use 1 to {SCOPE_NAME_LEN_MAX} letters, \
+                     digits, - and _"
                 ),
             ));
         }
@@ -88,17 +89,17 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordContext) -> Result<Exec
     if next.contexts.iter().any(same) {
         return Err(Error::new(
             Code::Exists,
-            "there is a certificate with this name and expiry",
+            "a certificate with this name and expiry already exists",
         )
         .on(about));
     }
     if next.contexts.len() >= CONTEXTS_MAX {
         return Err(Error::new(
             Code::Exhausted,
-            format!("there are {CONTEXTS_MAX} contexts already"),
+            format!("the limit of {CONTEXTS_MAX} contexts has been reached"),
         )
         .on(about)
-        .hint("skep context ls --all lists them; each is forgotten when it expires"));
+        .hint("skep context ls --all lists them; each is removed when it expires"));
     }
     next.contexts.push(ContextGrant {
         created_at_ns: context.now,
@@ -118,7 +119,7 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
     // Revoked names and removed nodes are on one list, so the node would be locked out.
     if context.world.node(name).is_some() {
         return Err(
-            Error::precondition(format!("{name} is a node, and no context"))
+            Error::precondition(format!("{name} is a node, not a context"))
                 .on(format!("node {name}"))
                 .hint(format!("skep node rm {name} removes it from the swarm")),
         );
@@ -133,12 +134,12 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
     }
     let was_listed = next.removed_nodes.iter().any(|r| r.node_id == *name);
     if revoked == 0 && was_listed {
-        let warning = format!("context {name} was revoked before");
+        let warning = format!("context {name} was already revoked");
         return Ok(context.acknowledge(name, Vec::new(), vec![warning]));
     }
     let warnings = match revoked {
         0 => vec![format!(
-            "no context {name} is recorded; certificates of that name from before contexts had \
+            "context {name} is not recorded; certificates with that name that predate context \
              roles are refused from now on"
         )],
         _ => Vec::new(),

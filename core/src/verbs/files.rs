@@ -38,8 +38,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Executi
         .at("spec.name")
         .on(format!("{word} {}", other.name()))
         .hint(format!(
-            "skep {word} update {} FILE gives it another content and rolls the services \
-                     that use it",
+            "skep {word} update {} FILE replaces its content and updates the services that use it",
             other.name()
         )));
     }
@@ -61,7 +60,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
             found.id()
         ))
         .on(about)
-        .hint("name it by its name to change the newest"));
+        .hint("refer to it by name to change the latest revision"));
     }
     let given = verb
         .spec
@@ -71,7 +70,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
         return Err(
             Error::invalid("spec.name", format!("{word}s cannot be renamed"))
                 .on(about)
-                .hint("make another one with the new name"),
+                .hint("create another one with the new name"),
         );
     }
     let old = found.file();
@@ -226,7 +225,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
         ))
         .on(format!("{word} {}", found.name()))
         .hint(format!(
-            "take it from them first: skep service update --{word}-rm {} {}",
+            "remove it from them first: skep service update --{word}-rm {} {}",
             found.name(),
             names.first().map_or("SERVICE", String::as_str)
         )));
@@ -236,23 +235,24 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
     if let Some(service) = measured.filter(|_| found.superseded_by().is_empty()) {
         let name = service.name();
         return Err(Error::precondition(format!(
-            "{word} '{}' is in use by the scaling of {name}",
+            "{word} '{}' is in use for autoscaling {name}",
             found.name()
         ))
         .on(format!("{word} {}", found.name()))
-        .hint("scale by another measure first, or end it: skep service update --no-scale"));
+        .hint("switch to another metric first, or disable autoscaling: skep service update \
+             --no-scale"));
     }
     if let Some(service) = fallen_back_on.first() {
         let names: Vec<&str> = fallen_back_on.iter().map(String::as_str).collect();
         return Err(Error::precondition(format!(
-            "{word} '{}' is needed should the update that is under way fail, by: {}",
+            "{word} '{}' is needed to roll back the update in progress if it fails, by: {}",
             found.name(),
             names.join(", ")
         ))
         .on(format!("{word} {}", found.name()))
         .hint(format!(
-            "let the update come to its end first: skep service ps {service} shows how far it \
-             is, skep service resume {service} or skep service abort {service} ends a pause"
+            "wait for the update to finish: skep service ps {service} shows its progress; if it \
+             is paused, use skep service resume {service} or skep service abort {service}"
         )));
     }
     let warnings = keepers
@@ -325,7 +325,7 @@ fn named(context: &Context<'_>, kind: Kind, name: &str) -> Option<File> {
 fn new_id(context: &Context<'_>, kind: Kind, name: &str) -> Result<String> {
     let id = context.seed.id(kind.word(), name);
     if file::by_id(context.world, &id).is_some() {
-        return Err(Error::internal("a new file drew an id that is in use").hint("try again"));
+        return Err(Error::internal("the id generated for the new file is already in use").hint("try again"));
     }
     Ok(id)
 }

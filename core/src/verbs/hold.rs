@@ -127,14 +127,14 @@ struct Slot {
 impl Slot {
     fn check(&self, context: &Context<'_>, service: &Service, verb: &HoldSlot) -> Result<()> {
         if verb.holder.is_empty() || verb.for_ns < 0 {
-            return Err(Error::invalid("holder", "a hold has a holder and an end"));
+            return Err(Error::invalid("holder", "a hold requires a holder and a duration"));
         }
         if service.is_job() {
             return Err(Error::precondition(format!(
-                "service {} is a job: its tasks end by themselves",
+                "service {} is a job: its tasks exit on their own",
                 service.name()
             ))
-            .hint("copy its volumes between two runs"));
+            .hint("copy its volumes between runs"));
         }
         if context.world.tasks_in_slot(&self.key).next().is_none() {
             return Err(Error::not_found("task", &self.name));
@@ -147,21 +147,21 @@ impl Slot {
         Error::new(
             Code::Precondition,
             format!(
-                "the volumes of {} are being copied by somebody else",
+                "the volumes of {} are already being copied by another client",
                 self.name
             ),
         )
         .hint(format!(
-            "wait until that is done; if nobody copies any more, for {seconds} s"
+            "wait for that copy to finish; if it was abandoned, the hold expires in {seconds} s"
         ))
     }
 
     fn over(&self) -> Error {
         Error::precondition(format!(
-            "{} runs again: it was held until the copy of its volumes was given up",
+            "{} is running again: its hold ended and the volume copy was aborted",
             self.name
         ))
-        .hint("nothing is lost: begin again")
+        .hint("no data was lost; try again")
     }
 
     /// Returns the service with the slot's new home.
@@ -172,13 +172,13 @@ impl Slot {
             .ok_or_else(|| Error::not_found("node", home))?;
         if !has_homes(service) {
             return Err(Error::precondition(format!(
-                "{} has no volume of its own that could move with it",
+                "{} has no volume of its own to move",
                 self.name
             )));
         }
         if let Some(task) = world.tasks_in_slot(&self.key).find(|t| !t.is_terminal()) {
             return Err(Error::precondition(format!(
-                "{} may still run on its old node",
+                "{} may still be running on its old node",
                 task.short_name()
             )));
         }

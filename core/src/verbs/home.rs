@@ -51,12 +51,12 @@ pub(super) fn reset(
             return Err(Error::invalid(
                 at,
                 format!(
-                    "slot {slot} is bound to no node: it has no volume of its own, or none yet"
+                    "slot {slot} is not bound to a node: it has no volume of its own, or none yet"
                 ),
             )
             .on(object)
             .hint(format!(
-                "skep explain {} says which tasks wait for one",
+                "skep explain {} shows which tasks are waiting for one",
                 service.name()
             )));
         };
@@ -133,8 +133,8 @@ mod tests {
         swarm.place("t2", "web", 2, NODE, TaskState::Failed);
         swarm.place("t4", "web", 4, "n2", TaskState::Running);
         for (slots, field, why) in [
-            (&[2, 3][..], "reset_homes[1]", "slot 3 is bound to no node"),
-            (&[4, 4], "reset_homes[1]", "slot 4 is bound to no node"),
+            (&[2, 3][..], "reset_homes[1]", "slot 3 is not bound to a node"),
+            (&[4, 4], "reset_homes[1]", "slot 4 is not bound to a node"),
             (&[5, 1], "reset_homes[1]", "web.1 runs on"),
         ] {
             let error = swarm.err(reset(&swarm, slots));

@@ -47,7 +47,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Ex
             return Err(Error::new(
                 Code::Exhausted,
                 format!(
-                    "there are {} join tokens with labels already",
+                    "there are already {} labelled join tokens",
                     cluster::LABELLED_TOKENS_MAX
                 ),
             )
@@ -80,13 +80,13 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveJoinToken) -> Result<Ex
         (Some(_), Some(_)) if !reference.is_empty() => {
             return Err(Error::new(
                 Code::Ambiguous,
-                format!("more than one join token has an id that begins with {reference}"),
+                format!("join token id prefix {reference} is ambiguous"),
             )
-            .hint("give more of the id: skep swarm join-token ls"));
+            .hint("use a longer prefix: skep swarm join-token ls"));
         }
         _ => {
             return Err(Error::not_found("join token", reference)
-                .hint("skep swarm join-token ls lists those with labels"));
+                .hint("skep swarm join-token ls lists the labelled tokens"));
         }
     };
     next.labelled_tokens.retain(|token| token.id != id);

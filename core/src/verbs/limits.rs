@@ -106,7 +106,7 @@ const LIMITS: &[Limit] = &[
     (
         "task.container.mounts",
         NAME_BYTES_MAX,
-        "bytes in the name of one volume driver",
+        "bytes in one volume driver name",
         |s| {
             let mounts = s.containers().flat_map(|c| &c.mounts);
             longest(mounts.map(|mount| &mount.volume_driver))
@@ -187,8 +187,8 @@ pub(super) fn check(world: &World, changes: &[Change]) -> Result<()> {
         let bytes = change.encoded_len();
         if bytes > CHANGE_BYTES_MAX {
             let text = format!(
-                "the change is too large: what it stores has {bytes} bytes, at most \
-                 {CHANGE_BYTES_MAX} fit into the log"
+                "the change is too large: it needs {bytes} bytes, and a log entry holds at most \
+                 {CHANGE_BYTES_MAX}"
             );
             return Err(Error::new(Code::Exhausted, text).hint("use fewer or shorter values"));
         }
@@ -220,7 +220,7 @@ fn growth(before: Option<&Service>, service: &Service) -> Result<()> {
             let what = format!("has {asked} {unit}; at most {most} are allowed");
             return Err(Error::invalid(*field, what)
                 .on(format!("service {}", service.name()))
-                .hint("use fewer or shorter ones, or divide the tasks among several services"));
+                .hint("use fewer or shorter ones, or split the tasks across several services"));
         }
     }
     Ok(())
@@ -238,9 +238,9 @@ fn backups(before: Option<&Service>, service: &Service) -> Result<()> {
         return Ok(());
     }
     let what = format!(
-        "has {asked} volumes in all slots together; at most {SLOT_BACKUPS_MAX} are allowed"
+        "has {asked} volumes across all slots; at most {SLOT_BACKUPS_MAX} are allowed"
     );
     Err(Error::invalid("volume_backups", what)
         .on(format!("service {}", service.name()))
-        .hint("back up fewer volumes, or divide the tasks among several services"))
+        .hint("back up fewer volumes, or split the tasks across several services"))
 }

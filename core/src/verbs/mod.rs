@@ -63,9 +63,9 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
     let verb = request
         .verb
         .as_ref()
-        .ok_or_else(|| Error::invalid("verb", "the request has no verb that this version knows"))?;
+        .ok_or_else(|| Error::invalid("verb", "the request's verb is missing or not supported by this version"))?;
     if world.cluster().is_none() && !matches!(verb, Verb::InitCluster(_)) {
-        return Err(Error::precondition("this swarm has not been founded yet")
+        return Err(Error::precondition("this swarm has not been initialised yet")
             .hint("run `skep swarm init` first"));
     }
     let context = Context { world, now, seed };
@@ -288,7 +288,7 @@ fn same_version(object: &str, inspect: &str, stored: u64, given: u64) -> Result<
     if given == 0 {
         return Err(Error::invalid(
             "version",
-            "an update has to name the version it was made from",
+            "an update must specify the version it is based on",
         )
         .on(object)
         .hint(format!("`{inspect}` shows it as Version.Index")));
@@ -296,10 +296,11 @@ fn same_version(object: &str, inspect: &str, stored: u64, given: u64) -> Result<
     if given != stored {
         return Err(Error::new(
             skep_proto::Code::OutOfSequence,
-            format!("update out of sequence: it was made from version {given}, but {object} is at {stored}"),
+            format!("update out of sequence: it is based on version {given}, but {object} is at \
+                 {stored}"),
         )
         .on(object)
-        .hint(format!("somebody changed it in between: read it again (`{inspect}`) and repeat the change")));
+        .hint(format!("it was modified concurrently: read it again (`{inspect}`) and retry the change")));
     }
     Ok(())
 }

@@ -124,7 +124,7 @@ fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()
     // The values are left out, because they may contain passwords.
     let what = match keys.is_empty() {
         true => format!("the driver {}", driver(&volume.driver)),
-        false => format!("other driver options ({})", keys.join(", ")),
+        false => format!("different driver options ({})", keys.join(", ")),
     };
     let copies: Vec<String> = hosts
         .iter()
@@ -136,7 +136,8 @@ fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()
     ))
     .at("task.container.mounts")
     .hint(format!(
-        "give the volume another name; or remove its services, and then it: skep volume rm {}",
+        "give the volume another name, or remove its services and then the volume: skep volume rm \
+         {}",
         copies.join(" ")
     )))
 }
@@ -154,8 +155,8 @@ fn ambiguous(world: &World, name: &str, spec: &ServiceSpec, mount: &Mount) -> Op
         is_singleton(spec) && mount.volume_kind() == VolumeKind::Unspecified && !is_ignored(world);
     (is_single && hosts.len() > 1).then(|| {
         format!(
-            "volume {name} exists on several nodes ({}): the one that {} starts on becomes the current \
-             copy, unless a constraint chooses",
+            "volume {name} exists on several nodes ({}): the copy on the node where {} starts \
+             becomes the current one; use a constraint to choose it",
             hosts.join(", "),
             spec.name
         )
@@ -192,7 +193,8 @@ fn for_several(
         )),
         _ if is_new => None,
         VolumeKind::PerNode => Some(format!(
-            "volume {name} has a copy on each node: tasks of {service} on other nodes do not see this one's data"
+            "volume {name} has a copy on each node: tasks of {service} on different nodes do not \
+             share data"
         )),
         _ => Some(format!(
             "volume {name} is shared: the tasks of {service} use it at the same time"
@@ -211,7 +213,7 @@ fn of_place(
     let (name, spec) = (&volume.name, service.spec.as_ref()?);
     if let Some(loss) = loss(world, volume) {
         return Some(format!(
-            "{} waits for volume {name}: {loss}; skep explain {name} names the ways on",
+            "{} is waiting for volume {name}: {loss}; skep explain {name} lists the options",
             spec.name
         ));
     }
@@ -222,8 +224,8 @@ fn of_place(
         );
         return (is_bound && !suits(service, node)).then(|| {
             format!(
-                "volume {name} is on {}, where {} may not run: it is moved, unless another service \
-                 needs it there",
+                "volume {name} is on {}, where {} cannot run: it will be moved, unless another \
+                 service needs it there",
                 node_name(node),
                 spec.name
             )

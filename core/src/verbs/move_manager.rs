@@ -16,7 +16,8 @@ pub(super) fn move_manager(context: &Context<'_>, verb: &MoveManager) -> Result<
     let object = format!("node {name}");
     let Some(manager) = &found.manager else {
         return Err(Error::precondition(
-            "this node is no manager: workers need no address, because they call the managers",
+            "this node is not a manager: workers need no address, because they connect to the \
+             managers",
         )
         .at("addr")
         .on(object)
@@ -33,12 +34,12 @@ pub(super) fn move_manager(context: &Context<'_>, verb: &MoveManager) -> Result<
         let other = resolve::node_name(other);
         return Err(Error::new(
             Code::Exists,
-            format!("manager {other} has the address {addr}"),
+            format!("manager {other} already has the address {addr}"),
         )
         .at("addr")
         .on(object)
         .hint(format!(
-            "if {other} is somewhere else now, change its address first"
+            "if {other} has moved, change its address first"
         )));
     }
     if addr == manager.addr {

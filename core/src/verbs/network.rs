@@ -31,7 +31,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Exec
         )
         .at("spec.name")
         .on(about)
-        .hint("choose another name, or remove the one that is there: skep network rm"));
+        .hint("choose another name, or remove the existing network: skep network rm"));
     }
     if let Some(other) = context.world.ingress().filter(|_| spec.ingress) {
         return Err(Error::new(
@@ -41,17 +41,17 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Exec
         .at("spec.ingress")
         .on(about)
         .hint(format!(
-            "a swarm has one: remove it first, skep network rm {}",
+            "a swarm can only have one; remove it first: skep network rm {}",
             other.name()
         )));
     }
     if context.world.networks().count() >= NETWORKS_MAX {
         return Err(Error::new(
             Code::Exhausted,
-            format!("this swarm has {NETWORKS_MAX} networks already"),
+            format!("this swarm has reached the limit of {NETWORKS_MAX} networks"),
         )
         .on(about)
-        .hint("skep network prune removes those that nobody uses"));
+        .hint("skep network prune removes unused networks"));
     }
     let new = new(context, context.world, spec).map_err(|e| e.on(about))?;
     let id = new.id().to_owned();
@@ -70,7 +70,7 @@ pub(super) fn first(context: &Context<'_>, cluster: &Cluster, manager: &Node) ->
 fn new(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Result<Network> {
     let id = context.seed.id("network", &spec.name);
     if world.network(&id).is_some() {
-        return Err(Error::internal("a new network drew an id that is in use").hint("try again"));
+        return Err(Error::internal("the id generated for the new network is already in use").hint("try again"));
     }
     Ok(Network {
         meta: Some(Meta {
@@ -107,7 +107,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
             task.short_name()
         ))
         .on(format!("network {}", found.name()))
-        .hint("its service is being updated: wait until the task was replaced"));
+        .hint("its service is being updated: wait until the task has been replaced"));
     }
     if let Some((node, container)) = attached::first_on(context.world, found.id()) {
         let (name, host) = (&container.name, node.hostname());
@@ -117,7 +117,8 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
         ))
         .on(format!("network {}", found.name()))
         .hint(format!(
-            "it is no task: on {host}, docker network disconnect {} {name}, or stop it",
+            "it is a standalone container: on {host}, run docker network disconnect {} {name}, or \
+             stop it",
             found.name()
         )));
     }
@@ -163,10 +164,10 @@ fn unused(found: &Network, users: &Users) -> Result<()> {
         };
         let hint = if found.is_ingress() {
             format!(
-                "its published ports lead through it: skep service update --publish-rm PORT {first}"
+                "its published ports depend on it: skep service update --publish-rm PORT {first}"
             )
         } else {
-            format!("take them off it first: skep service update --network-rm {name} {first}")
+            format!("detach them first: skep service update --network-rm {name} {first}")
         };
         let all = joined(&users.now);
         return Err(
@@ -178,11 +179,11 @@ fn unused(found: &Network, users: &Users) -> Result<()> {
     if let Some(first) = users.fallen_back_on.first() {
         let all = joined(&users.fallen_back_on);
         return Err(Error::precondition(format!(
-            "network {name} is needed should the update that is under way fail, by: {all}"
+            "network {name} is needed to roll back the update in progress if it fails, by: {all}"
         ))
         .on(about)
         .hint(format!(
-            "let the update come to its end first: skep service ps {first} shows how far it is"
+            "wait for the update to finish: skep service ps {first} shows its progress"
         )));
     }
     Ok(())
@@ -197,7 +198,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
             .parse()
             .ok()
             .filter(|s: &f64| s.is_finite() && *s >= 0.0)
-            .ok_or_else(|| Error::invalid("filters", format!("until={value} is no time")))?;
+            .ok_or_else(|| Error::invalid("filters", format!("until={value} is not a valid time")))?;
         #[allow(clippy::cast_possible_truncation)]
         let at = (seconds * SECOND_NS) as i64;
         until = until.min(at);

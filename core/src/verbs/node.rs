@@ -110,7 +110,7 @@ pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Exe
             spec: Some(spec),
             status: Some(asked.status.clone().unwrap_or_else(|| NodeStatus {
                 state: NodeState::Unknown.into(),
-                message: "joined; not heard of yet".to_owned(),
+                message: "joined; not connected yet".to_owned(),
                 since_ns: context.now,
                 ..NodeStatus::default()
             })),
@@ -176,14 +176,14 @@ pub(super) fn certificate_issued(
     let again = "renew the certificate again";
     if verb.trust != node.cert_trust && cluster.is_some_and(|c| trust_digest(c) != verb.trust) {
         return Err(Error::precondition(
-            "the trusted roots changed while the certificate was made",
+            "the trusted roots changed while the certificate was being issued",
         )
         .on(object)
         .hint(again));
     }
     if verb.role() == Role::Manager && wanted_role(node) != Role::Manager {
         return Err(
-            Error::precondition("the node was demoted while the certificate was made")
+            Error::precondition("the node was demoted while the certificate was being issued")
                 .on(object)
                 .hint(again),
         );

@@ -99,7 +99,7 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
         Kind::Config => {
             let mut config = Arc::unwrap_or_clone(resolve::config(world, &verb.reference)?.clone());
             if config.file().labels.contains_key(KUBE_LABEL) {
-                let message = "an object of Kubernetes' API belongs to its namespace";
+                let message = "a Kubernetes object belongs to its namespace";
                 return Err(Error::precondition(message).hint("create it in the other namespace"));
             }
             config.spec.iter_mut().for_each(relabel_file);
@@ -113,8 +113,8 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
             volume.into()
         }
         _ => {
-            return Err(Error::invalid("kind", "has no owner")
-                .hint("it can be service, network, secret, config or volume"));
+            return Err(Error::invalid("kind", "cannot have an owner")
+                .hint("valid values: service, network, secret, config, volume"));
         }
     };
     let id = object.id().to_owned();
@@ -132,7 +132,7 @@ pub(super) fn grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execution>
         .as_ref()
         .is_some_and(|old| *old != found.grant(&grant.stack))
     {
-        let message = format!("the grant of stack {} was changed meanwhile", grant.stack);
+        let message = format!("the grant of stack {} was modified concurrently", grant.stack);
         return Err(Error::new(Code::OutOfSequence, message).hint("try again"));
     }
     let mut next = Arc::unwrap_or_clone(found.clone());
@@ -142,7 +142,7 @@ pub(super) fn grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execution>
         next.grants.insert(at, grant.clone());
     }
     if next.grants.len() > GRANTS_MAX {
-        let message = format!("{GRANTS_MAX} stacks have a grant already");
+        let message = format!("the limit of {GRANTS_MAX} stack grants has been reached");
         return Err(
             Error::new(Code::Exhausted, message).hint("remove one: skep stack grant --reset STACK")
         );
@@ -180,7 +180,7 @@ fn validate(grant: &StackGrant) -> Result<()> {
     }
     for range in ranges {
         if range.first == 0 || range.first > range.last || u16::try_from(range.last).is_err() {
-            let message = format!("{range} is not a range of ports between 1 and 65535");
+            let message = format!("{range} is not a port range within 1 to 65535");
             return Err(Error::invalid("ports", message));
         }
     }

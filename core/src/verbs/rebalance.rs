@@ -21,7 +21,7 @@ pub(super) fn rebalance(context: &Context<'_>, verb: &RebalanceService) -> Resul
                 .max_moves
                 .saturating_sub(u64::try_from(changes.len()).unwrap_or(u64::MAX));
             if verb.max_moves > 0 && left == 0 {
-                lines.push("more may be moved when asked again".to_owned());
+                lines.push("run the command again to move more tasks".to_owned());
                 break;
             }
             one(context, service, left, &mut changes, &mut lines);
@@ -44,7 +44,7 @@ fn one(
 ) {
     let name = service.name();
     if let Some(why) = rebalance::obstacle(context.world, service) {
-        lines.push(format!("{name}: nothing is moved: {why}"));
+        lines.push(format!("{name}: cannot rebalance: {why}"));
         return;
     }
     let moves = rebalance::moves(context.world, service, most, context.now);

@@ -80,7 +80,7 @@ fn measure(world: &World, spec: &ServiceSpec) -> Result<()> {
                 format!("scaling.prometheus.{field}"),
                 format!("{word} not found: {name}"),
             )
-            .hint(format!("make it first: skep {word} create {name} FILE")));
+            .hint(format!("create it first: skep {word} create {name} FILE")));
         }
     }
     Ok(())
@@ -112,7 +112,7 @@ fn network(world: &World, field: &str, reference: &str) -> Result<String> {
     });
     let found = found.map_err(|e| {
         let hint = match e.code() {
-            Code::NotFound => format!("make it first: skep network create {reference}"),
+            Code::NotFound => format!("create it first: skep network create {reference}"),
             _ => e.hint.clone(),
         };
         let networks = world.networks().filter(|network| !network.removed);
@@ -127,7 +127,7 @@ fn network(world: &World, field: &str, reference: &str) -> Result<String> {
                 found.name()
             ),
         )
-        .hint("publish a port: the service's tasks are on it then"));
+        .hint("publish a port to attach the service's tasks to it"));
     }
     Ok(found.id().to_owned())
 }
@@ -136,7 +136,7 @@ fn one(world: &World, kind: Kind, field: &str, reference: &mut FileReference) ->
     let word = kind.word();
     let missing = |what: &str| {
         let error = Error::invalid(field, format!("{word} not found: {what}"))
-            .hint(format!("skep {word} ls lists what there is"));
+            .hint(format!("run skep {word} ls to list them"));
         match kind {
             Kind::Secret => error.suggest(what, world.secrets().map(|secret| secret.name())),
             _ => error.suggest(what, world.configs().map(|config| config.name())),
@@ -170,13 +170,13 @@ fn one(world: &World, kind: Kind, field: &str, reference: &mut FileReference) ->
         return Err(Error::invalid(
             format!("{field}.name"),
             format!(
-                "is {:?}, but {word} {} is called {:?}",
+                "is {:?}, but {word} {} is named {:?}",
                 reference.name,
                 reference.id,
                 found.name()
             ),
         )
-        .hint("leave the id out to have the newest of that name"));
+        .hint("omit the id to use the latest revision with that name"));
     } else {
         found.name().clone_into(&mut reference.name);
     }

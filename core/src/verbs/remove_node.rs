@@ -33,7 +33,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Executi
         return Err(Error::precondition(format!("node {id} is not down and can't be removed"))
             .on(format!("node {name}"))
             .hint(format!(
-                "run `skep swarm leave` on it, or remove it although it lives: skep node rm --force {name}"
+                "run `skep swarm leave` on it, or force its removal: skep node rm --force {name}"
             )));
     }
     let changes = removal(context.world, found, context.now, "");
@@ -41,8 +41,9 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Executi
     let stranded: Vec<&str> = stranded.map(|volume| volume.name.as_str()).collect();
     let warning = stranded.first().map(|first| {
         format!(
-            "{name} has the only copy of {}: tasks that need the data wait until the host joins again, \
-             or until skep volume recover or skep volume abandon; see skep explain {first}",
+            "{name} has the only copy of {}: tasks that need the data wait until the host \
+             rejoins, or until you run skep volume recover or skep volume abandon; see skep \
+             explain {first}",
             listed(&stranded)
         )
     });

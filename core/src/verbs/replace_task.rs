@@ -15,10 +15,10 @@ pub(super) fn replace(context: &Context<'_>, verb: &ReplaceTask) -> Result<Execu
     let name = found.short_name();
     if !found.is_live() {
         return Err(
-            Error::precondition(format!("task {name} has ended, or is about to"))
+            Error::precondition(format!("task {name} has already stopped or is stopping"))
                 .on(format!("task {name}"))
                 .hint(format!(
-                    "`skep service ps {}` shows what follows it",
+                    "`skep service ps {}` shows its replacement",
                     found.service_name
                 )),
         );

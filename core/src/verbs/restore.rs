@@ -64,7 +64,7 @@ fn left_behind(old: &Arc<Node>, now: Nanos) -> Option<Node> {
     } else if old.state() == NodeState::Down {
         return None;
     } else {
-        let why = "not heard of since the swarm was restored from a backup";
+        let why = "has not connected since the swarm was restored from a backup";
         (NodeState::Unknown, why, true)
     };
     node.status = Some(NodeStatus {

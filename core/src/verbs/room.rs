@@ -43,7 +43,8 @@ pub(super) fn made(context: &Context<'_>, execution: Execution) -> Execution {
         let smaller = lightened(world, service);
         if service.previous_spec.is_some() && smaller.previous_spec.is_none() {
             response.warnings.push(format!(
-                "{} is too large to be stored with its previous spec: this cannot be rolled back",
+                "{} is too large to be stored with its previous spec: this change cannot be \
+                 rolled back",
                 service.name()
             ));
         }
@@ -76,14 +77,14 @@ pub(super) fn check(world: &World, service: &Service) -> Result<()> {
     }
     let (name, bytes) = (service.name(), planned(service));
     let text = format!(
-        "service {name} is too large to be changed now: with the settings that its tasks still have, \
-         or that its update may go back to, it has {bytes} bytes"
+        "service {name} is too large to update now: it needs {bytes} bytes, including the \
+         settings that its tasks still use or that its update may roll back to"
     );
     Err(Error::new(Code::Exhausted, text)
         .on(format!("service {name}"))
         .hint(
-            "wait until the update that is under way has ended, or move large values to configs, \
-             which are stored once",
+            "wait for the update in progress to finish, or move large values to configs, which \
+             are stored once",
         ))
 }
 

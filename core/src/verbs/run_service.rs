@@ -16,7 +16,7 @@ pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution>
     let name = found.name();
     if !found.is_job() {
         return Err(Error::precondition(format!(
-            "service {name} is no job: its tasks run all the time"
+            "service {name} is not a job: its tasks run continuously"
         ))
         .on(object)
         .hint(format!(
@@ -31,22 +31,22 @@ pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution>
     match (goes_on, job::concurrency(found)) {
         (Some(run), Concurrency::Forbid) => {
             return Err(Error::precondition(format!(
-                "run {run} of {name} still goes on, and its runs may not overlap"
+                "run {run} of {name} is still in progress, and its runs must not overlap"
             ))
             .on(object)
             .hint(format!(
-                "wait for it, or end it: skep service update --force {name} runs an unscheduled job anew; \
-                 --concurrency replace or allow lets scheduled runs meet"
+                "wait for it, or end it: skep service update --force {name} restarts an \
+                 unscheduled job; for a scheduled job, use --concurrency replace or allow"
             )));
         }
         (Some(_), Concurrency::Replace) => job::abandon_runs(&mut service, context.now),
         _ if job::open_runs(found).count() >= job::OPEN_RUNS_MAX => {
             return Err(Error::new(
                 skep_proto::Code::Exhausted,
-                format!("{} runs of {name} go on already", job::OPEN_RUNS_MAX),
+                format!("{} runs of {name} are already in progress", job::OPEN_RUNS_MAX),
             )
             .on(object)
-            .hint("wait until some of them have ended"));
+            .hint("wait for some of them to finish"));
         }
         _ => {}
     }
@@ -61,10 +61,10 @@ pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<Ex
     let name = found.name();
     if found.is_job() {
         return Err(Error::precondition(format!(
-            "service {name} is a job: its tasks are meant to end"
+            "service {name} is a job: its tasks run to completion"
         ))
         .on(object)
-        .hint(format!("`skep service run {name}` runs it once more")));
+        .hint(format!("`skep service run {name}` runs it again")));
     }
     if found.is_stopped() {
         return Err(stopped(found).on(object));

@@ -110,7 +110,7 @@ fn former_nodes(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
                 id: old.id().to_owned(),
                 status: Some(NodeStatus {
                     state: NodeState::Down.into(),
-                    message: format!("its host joined again as node {}", node.id()),
+                    message: format!("its host rejoined as node {}", node.id()),
                     addr: addr.to_owned(),
                     since_ns: context.now,
                     awaited: false,
@@ -127,7 +127,7 @@ pub(super) fn node_lost(context: &Context<'_>, verb: &NodeLost) -> Result<Execut
     let state = NodeState::try_from(verb.state)
         .ok()
         .filter(|s| *s != NodeState::Ready)
-        .ok_or_else(|| Error::invalid("state", "a lost node is down, suspect or unknown"))?;
+        .ok_or_else(|| Error::invalid("state", "a lost node must be down, suspect or unknown"))?;
     let mut changes = Vec::new();
     for id in &verb.node_ids {
         let Some(found) = context.world.node(id) else {
@@ -203,13 +203,13 @@ fn statuses(
     }
     if foreign > 0 {
         warnings.push(format!(
-            "{foreign} reports about tasks that are not assigned to node {node_id} were left aside"
+            "ignored {foreign} reports about tasks that are not assigned to node {node_id}"
         ));
     }
     if large > 0 {
         warnings.push(format!(
-            "{large} statuses from node {node_id} were left aside: one has at most \
-             {STATUS_BYTES_MAX} bytes"
+            "ignored {large} statuses from node {node_id}: each is limited to {STATUS_BYTES_MAX} \
+             bytes"
         ));
     }
     let patch = |(id, status): (&str, TaskStatus)| {

@@ -14,7 +14,7 @@ use crate::state::Nanos;
 pub(super) fn steer(context: &Context<'_>, verb: &SteerUpdate) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
     let action = Action::try_from(verb.action)
-        .map_err(|_| Error::invalid("action", format!("{} is not an action", verb.action)))?;
+        .map_err(|_| Error::invalid("action", format!("unknown action {}", verb.action)))?;
     let status = found.update_status.clone().unwrap_or_default();
     let state = found.update_status.as_ref().map(UpdateStatus::state);
     let service = match (action, state) {
@@ -114,30 +114,31 @@ fn promoted(status: UpdateStatus, now: Nanos) -> UpdateStatus {
 
 fn refused(service: &Service, action: Action, state: Option<State>) -> Error {
     let name = service.name();
-    let back = format!("skep service rollback {name} goes back to the previous spec");
+    let back = format!("skep service rollback {name} reverts to the previous spec");
     let (what, hint) = match (action, state) {
         (Action::Pause, Some(State::Canary)) => (
-            "waits for its canaries to be promoted: nothing goes on that could be paused",
+            "is waiting for its canaries to be promoted: there is nothing to pause",
             format!("use skep service promote {name} or skep service abort {name}"),
         ),
         (Action::Resume, Some(State::Canary)) => (
-            "is not paused: it waits for its canaries to be promoted",
-            format!("skep service promote {name} lets it go on"),
+            "is not paused: it is waiting for its canaries to be promoted",
+            format!("skep service promote {name} continues the update"),
         ),
         (Action::Promote, Some(State::Paused)) => (
             "is paused",
-            format!("skep service resume {name} lets it go on, skep service abort {name} ends it"),
+            format!("skep service resume {name} continues the update, skep service abort {name} \
+                 aborts it"),
         ),
         (Action::Promote, Some(State::RollbackStarted | State::RollbackPaused)) => {
             ("has no canaries: it is being rolled back", String::new())
         }
         (Action::Abort, Some(State::RollbackPaused)) => (
-            "is being rolled back already, and paused",
-            format!("skep service resume {name} lets it go on"),
+            "is already being rolled back, and the rollback is paused",
+            format!("skep service resume {name} continues the rollback"),
         ),
-        (Action::Abort, _) => ("has no update under way", back),
+        (Action::Abort, _) => ("has no update in progress", back),
         (Action::Pause | Action::Resume | Action::Promote, _) => {
-            ("has no update under way", String::new())
+            ("has no update in progress", String::new())
         }
     };
     let error = Error::precondition(format!("service {name} {what}")).on(format!("service {name}"));

@@ -40,10 +40,10 @@ pub(super) fn update(
     if verb.rollback && !verb.reset_homes.is_empty() {
         return Err(Error::invalid(
             "reset_homes",
-            "is given together with rollback, which changes nothing but the spec",
+            "cannot be combined with rollback, which only changes the spec",
         )
         .on(object)
-        .hint("do one after the other"));
+        .hint("do them in separate updates"));
     }
     if verb.rollback {
         let service = taken_back(context, found, follow_image::ROLLED_BACK)?;
@@ -84,7 +84,7 @@ pub(super) fn update(
             Error::new(Code::Unsupported, "service mode change is not allowed")
                 .at("mode")
                 .on(object)
-                .hint("remove the service and create it anew in the other mode"),
+                .hint("remove the service and create it again in the other mode"),
         );
     }
     keep_registry_auth(&old, &mut spec, &mut warnings);
@@ -116,7 +116,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
     let old = found.spec.clone().unwrap_or_default();
     if old.is_global() {
         return Err(Error::precondition(format!(
-            "service {} is global: it has one task on each node, and no number of replicas",
+            "service {} is global: it runs one task on each node and has no replica count",
             found.name()
         ))
         .on(object)
@@ -150,7 +150,7 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
             previous.mode = mode;
             addresses::validate(previous).map_err(|e| {
                 e.on(format!("service {}", found.name()))
-                    .hint("the update that is under way may fail: let it come to its end first")
+                    .hint("the update in progress may still fail: wait for it to finish first")
             })?;
         }
     } else {
@@ -160,8 +160,8 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
     }
     let warnings = spec.scaling.iter().map(|scaling| {
         format!(
-            "load decides on the replicas of {}, between {} and {}: it may change them again \
-             (--no-scale ends that)",
+            "the replicas of {} are autoscaled between {} and {}, so the count may change again \
+             (--no-scale disables autoscaling)",
             found.name(),
             scaling.min,
             scaling.max
@@ -227,7 +227,7 @@ pub(super) fn taken_back(context: &Context<'_>, found: &Service, message: &str) 
             found.name()
         ))
         .on(object)
-        .hint("only an updated service can be rolled back, to what it was before the update")
+        .hint("a service can only be rolled back after it has been updated")
     })?;
     let mut service = found.clone();
     let before = found.spec.as_ref().and_then(|s| s.schedule.clone());
@@ -310,8 +310,8 @@ fn keep_auth_of(old: &ContainerSpec, new: &mut ContainerSpec, warnings: &mut Vec
         new.registry_auth.clone_from(&old.registry_auth);
     } else {
         warnings.push(format!(
-            "the registry credentials were for {before} and are not kept for {after}: \
-             send new ones if it needs any (--with-registry-auth)"
+            "the registry credentials were for {before} and are not kept for {after}: send new \
+             ones if needed (--with-registry-auth)"
         ));
     }
 }

@@ -86,7 +86,7 @@ fn check_idle(world: &World, volume: &SwarmVolume) -> Result<()> {
     let name = &volume.name;
     if !is_single(volume) {
         return Err(Error::precondition(format!(
-            "volume {name} has no single copy: its tasks may run on any node"
+            "volume {name} is not a single-copy volume: its tasks may run on any node"
         ))
         .hint("skep volume restore replaces the content of one node's copy"));
     }
@@ -120,7 +120,7 @@ fn check_idle(world: &World, volume: &SwarmVolume) -> Result<()> {
 
 fn being_moved(name: &str) -> Error {
     Error::precondition(format!("volume {name} is being moved")).hint(format!(
-        "wait until that is done; skep explain {name} shows the progress"
+        "wait for the move to finish; skep explain {name} shows its progress"
     ))
 }
 
@@ -183,7 +183,7 @@ fn recovering(
             .map_err(|nearest| match nearest {
                 Some((node, obstacle)) => refused(&node, &obstacle),
                 None => Error::precondition(format!(
-                    "cannot recover volume {name}: there is no node for it"
+                    "cannot recover volume {name}: no suitable node"
                 )),
             })?
     };
@@ -276,7 +276,7 @@ fn known_or_new(world: &World, name: &str) -> Result<SwarmVolume> {
     }
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
     if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
-        return Err(Error::invalid("name", "is not a volume name").hint(format!(
+        return Err(Error::invalid("name", "is not a valid volume name").hint(format!(
             "volume names have up to {NAME_BYTES_MAX} letters, digits, _ . and -"
         )));
     }
@@ -342,7 +342,7 @@ fn discarded(
             service.name()
         ))
         .hint(format!(
-            "remove the service, or give the data up first: skep volume abandon {name}"
+            "remove the service, or abandon the data first: skep volume abandon {name}"
         )));
     }
     match world.node(node_id) {
@@ -386,7 +386,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
     if !(1..=MOVE_ID_LEN_MAX).contains(&asked.id.len()) || !asked.id.chars().all(is_allowed) {
         return Err(Error::invalid(
             "id",
-            "is 1 to 64 letters, digits and hyphens",
+            "must be 1 to 64 letters, digits and hyphens",
         ));
     }
     let mut volume = known_or_new(context.world, name)?;
@@ -402,7 +402,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
     let (source, target) = (node_name(from), node_name(to));
     if from.id() == to.id() {
         return Err(Error::precondition(format!(
-            "volume {name} is on {target} already"
+            "volume {name} is already on {target}"
         )));
     }
     if !is_single(&volume) {
@@ -412,7 +412,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
             .find(|task| task.is_live())
         {
             return Err(Error::precondition(format!(
-                "volume {name} has no single copy, and {} mounts it",
+                "volume {name} is not a single-copy volume, and {} mounts it",
                 task.short_name()
             ))
             .hint(format!(
@@ -432,14 +432,14 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
             "the copy of volume {name} on {source} is not the current one"
         ))
         .hint(format!(
-            "skep volume ls --filter name={name} shows which is"
+            "skep volume ls --filter name={name} shows the current copy"
         )));
     }
     if from.state() != NodeState::Ready {
         return Err(Error::precondition(format!(
             "{source}, which has volume {name}, is not connected"
         ))
-        .hint(format!("skep explain {name} names the ways on")));
+        .hint(format!("skep explain {name} lists the options")));
     }
     let mut world = context.world.clone();
     world.apply_change(&put(volume), context.now);

@@ -59,7 +59,7 @@ fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
     let state = volume
         .active_move()
         .filter(|m| m.id == verb.move_id && m.stage() < Stage::Starting);
-    let state = state.ok_or_else(|| Error::precondition("the move has ended meanwhile"))?;
+    let state = state.ok_or_else(|| Error::precondition("the move has already ended"))?;
     let source = resolve::node(world, &state.from_node_id)?;
     let target = resolve::node(world, &state.to_node_id)?;
     let mut moving = Move::load(world, state.clone());
@@ -74,7 +74,7 @@ fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
             };
             if moving.volumes.iter().any(is_taken) {
                 return Err(Error::precondition(format!(
-                    "{} has another copy",
+                    "{} already has another copy",
                     node_name(target)
                 )));
             }
@@ -89,7 +89,7 @@ fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
             if let Some(why) = reason_to_wait(context, &moving, &group) {
                 moving.explain("", why);
             } else if !is_same {
-                moving.fail("its tasks mount further volumes now", stays(), now);
+                moving.fail("its tasks now mount additional volumes", stays(), now);
             } else if let Some(obstacle @ (Obstacle::Busy(_) | Obstacle::Unsuitable(_))) =
                 group.obstacle_on(world, target, now)
             {
@@ -106,7 +106,7 @@ fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
             {
                 moving.switch(target, now);
             } else {
-                moving.fail("a copy was removed meanwhile", stays(), now);
+                moving.fail("a copy was removed during the move", stays(), now);
             }
         }
         (Event::Failed, _) => moving.fail(&verb.error, stays(), now),
@@ -126,14 +126,14 @@ fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &Group) -> Option
         .flat_map(|name| world.tasks_holding(name));
     if let Some(job) = tasks.find(|task: &&Arc<Task>| task.job_iteration != 0 && task.is_live()) {
         return Some(format!(
-            "the move waits for the end of {}",
+            "the move is waiting for {} to finish",
             job.short_name()
         ));
     }
     for service in group.services.values() {
         if service.holds.iter().any(|hold| hold.until_ns > context.now) {
             return Some(format!(
-                "the move waits for a backup or restore of {}",
+                "the move is waiting for a backup or restore of {}",
                 service.name()
             ));
         }
@@ -150,7 +150,7 @@ fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &Group) -> Option
         let down = world.busy_volumes().filter(is_down).count() as u64;
         if down >= budget.unwrap_or(1).max(1) {
             return Some(format!(
-                "the move waits for that of another task of {}",
+                "the move is waiting for another task of {} to finish moving",
                 service.name()
             ));
         }

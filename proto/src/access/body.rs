@@ -64,7 +64,7 @@ impl Limited {
                 return Err(Error::invalid(
                     "message",
                     format!(
-                        "has {} bytes; {} takes at most {limit}",
+                        "has {} bytes; {} accepts at most {limit}",
                         self.rest, self.method.path
                     ),
                 ));

@@ -51,7 +51,7 @@ impl AccessLayer {
     fn admit(&self, request: &Request<Body>) -> Result<(&'static Method, Option<Counts>)> {
         let path = request.uri().path();
         let method = method(path)
-            .ok_or_else(|| Error::new(Code::Unsupported, "this version has no such method"))?;
+            .ok_or_else(|| Error::new(Code::Unsupported, "this version does not support the method"))?;
         let caller = caller_of(request.extensions())?;
         method.who.admit(&caller)?;
         match &caller {

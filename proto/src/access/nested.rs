@@ -115,8 +115,8 @@ impl Nested {
                 self.decoded += SIZES.get(message).copied().unwrap_or_default();
                 if self.decoded > DECODED_BYTES_MAX {
                     let mib = DECODED_BYTES_MAX >> 20;
-                    let what = format!("would take more than {mib} MiB of memory");
-                    return Err(Error::invalid("message", what).hint("send it in several parts"));
+                    let what = format!("would need more than {mib} MiB of memory to decode");
+                    return Err(Error::invalid("message", what).hint("split it into several requests"));
                 }
                 self.open.push((self.at.saturating_add(length), message));
             }
@@ -134,7 +134,7 @@ impl Nested {
 }
 
 fn malformed() -> Error {
-    Error::invalid("message", "is not encoded as this protocol's messages are")
+    Error::invalid("message", "is not a valid protobuf message")
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ impl Who {
             Managers => &[PeerRole::Manager],
             Socket => {
                 return Err(Error::permission(
-                    "this call is answered on the daemon's local socket only",
+                    "this call is only available on the daemon's local socket",
                 ));
             }
         };

@@ -177,7 +177,7 @@ impl Room {
         let give_up_at = Instant::now() + self.limits.wait;
         let Some(mut place) = self.long.take(self.limits.write, give_up_at).await else {
             // Clients may try again elsewhere, because nothing was written.
-            let why = "makes too many changes at once, or reads no answers: this one was not made";
+            let why = "has too many concurrent writes or unread responses: this change was not applied";
             return self.refused(Code::Unavailable, why);
         };
         let answer = Whole::of(call(&mut service, request).await).await;
@@ -219,7 +219,7 @@ impl Room {
             body = match again {
                 Some(again) if waited.is_some() => again,
                 _ => {
-                    let why = "has not read earlier answers: there is no room for more";
+                    let why = "has too many unread responses";
                     return self.refused(Code::Exhausted, why);
                 }
             };
@@ -241,7 +241,8 @@ impl Room {
 
     fn refused(&self, code: Code, why: &str) -> Response<Body> {
         let error = Error::new(code, format!("{} {why}", self.name))
-            .hint("end the calls whose answers nobody reads, and ask again when others are done");
+            .hint("cancel calls whose responses are not being read, and retry when the others have \
+                 finished");
         Status::from(error).into_http()
     }
 }

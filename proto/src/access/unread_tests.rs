@@ -135,7 +135,7 @@ async fn data_take_room_until_the_connection_has_sent_them() {
     }
     let refused = refusal(&lab.call("ann", "Get", 1).await);
     assert_eq!(refused.code(), Code::Exhausted);
-    assert!(refused.message.contains("ann has not read"), "{refused}");
+    assert!(refused.message.contains("ann has too many unread"), "{refused}");
     buffered.pop();
     assert_eq!(size(lab.call("ann", "Get", 1).await.into_body()).await, 1);
 }
@@ -168,7 +168,7 @@ async fn a_write_has_room_before_it_begins() {
     });
     let _unread = lab.call("ann", "Write", 41).await;
     let refused = refusal(&lab.call("ann", "Write", 1).await);
-    assert!(refused.message.contains("was not made"), "{refused}");
+    assert!(refused.message.contains("was not applied"), "{refused}");
     assert_eq!(lab.calls(), 1);
     assert_eq!(
         size(lab.call("ann", "List", 99).await.into_body()).await,

@@ -99,7 +99,7 @@ impl Usage {
         };
         if let Some(limit) = refused {
             return Err(Error::unavailable(format!(
-                "too many calls of {} from {}: {limit} is the limit",
+                "too many calls to {} from {}: the limit is {limit}",
                 method.path,
                 name(caller)
             ))

@@ -216,8 +216,8 @@ impl http_body::Body for Pieces {
 
 /// Returns the end of an answer that was dropped.
 fn dropped() -> Result<Frame<Bytes>, Status> {
-    let error = Error::new(Code::Timeout, "the answer was dropped, as nobody read it")
-        .hint("ask again, and read the answer at once");
+    let error = Error::new(Code::Timeout, "the response was dropped because it was not read in time")
+        .hint("retry, and read the response promptly");
     let mut trailers = HeaderMap::new();
     Status::from(error).add_header(&mut trailers)?;
     Ok(Frame::trailers(trailers))

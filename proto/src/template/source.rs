@@ -30,7 +30,7 @@ pub fn prepare(text: &str) -> Result<Cow<'_, str>, Fault> {
             false => spell(inner),
         };
         spelled.push_str(&characters.ok_or_else(|| {
-            let message = "the number of a character is wrong; write the character itself";
+            let message = "invalid numeric escape; use the character itself";
             wrong(range.start, message)
         })?);
     }

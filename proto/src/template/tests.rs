@@ -199,7 +199,7 @@ fn characters_can_be_written_as_numbers() {
         r"{{'\U1'}}",
     ] {
         let fault = check(text).unwrap_err();
-        assert!(fault.message.contains("number of a character"), "{fault}");
+        assert!(fault.message.contains("invalid numeric escape"), "{fault}");
     }
 }
 
@@ -210,7 +210,7 @@ fn many_calls_in_each_round_of_a_loop_are_cut_off() {
     let message = expand(&busy, &facts()).unwrap_err().message;
     assert!(message.contains("did not finish within 2s"), "{message}");
 
-    let too_long = "it takes too long to fill in";
+    let too_long = "template expansion timed out";
     let allowance = Allowance::begin();
     assert_eq!(check("{{.Task.Slot}}"), Ok(()));
     assert_eq!(check(&busy).unwrap_err().message, too_long);

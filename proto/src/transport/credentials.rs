@@ -19,19 +19,19 @@ use super::peer::Peer;
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
     /// Invalid PEM, or PEM of another type.
-    #[error("{0}: not usable PEM: {1}")]
+    #[error("{0}: invalid PEM: {1}")]
     Pem(&'static str, rustls_pki_types::pem::Error),
     /// File without a certificate.
-    #[error("{0}: holds no certificate")]
+    #[error("{0}: no certificate found")]
     Empty(&'static str),
     /// Certificate without a node id, role or cluster id.
-    #[error("the certificate names no node, role and cluster")]
+    #[error("the certificate does not identify a node, role and cluster")]
     Subject,
     /// Unusable certificate or key, for example because they do not match.
-    #[error("certificate and key cannot be used: {0}")]
+    #[error("invalid certificate or key: {0}")]
     Tls(#[from] rustls::Error),
     /// Unusable root certificates.
-    #[error("the root certificates cannot be used: {0}")]
+    #[error("invalid root certificates: {0}")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
 }
 
@@ -95,7 +95,7 @@ impl Credentials {
         let key = self.0.load().key.clone();
         let signer = key
             .choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256])
-            .ok_or_else(|| rustls::Error::General("the key is no ECDSA P-256 key".to_owned()))?;
+            .ok_or_else(|| rustls::Error::General("the key is not an ECDSA P-256 key".to_owned()))?;
         Ok(signer.sign(&statement(csr_pem))?)
     }
 

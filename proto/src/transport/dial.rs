@@ -129,13 +129,13 @@ impl Connector {
         };
         let limit = self.options.connect_timeout;
         let late = |limit: Duration, what: &str| {
-            let text = format!("no answer within {limit:?}, {what}");
+            let text = format!("no response within {limit:?}, {what}");
             io::Error::new(io::ErrorKind::TimedOut, text)
         };
         let began = tokio::time::Instant::now();
         let tcp = tokio::time::timeout_at(began + limit, host::connect(&self.addr))
             .await
-            .map_err(|_| late(limit, "the host is gone or a firewall drops packets"))??;
+            .map_err(|_| late(limit, "the host is down or a firewall is dropping packets"))??;
         tcp.tune(self.options.user_timeout)?;
         let handshake = TlsConnector::from(config).connect(name, tcp);
         let (limit, deadline) = match self.options.handshake_timeout {
@@ -147,7 +147,7 @@ impl Connector {
             .map_err(|_| {
                 late(
                     limit,
-                    "something listens there but does not speak TLS, or is overrun",
+                    "the port is open, but the server does not speak TLS or is overloaded",
                 )
             })??;
         Ok(TokioIo::new(stream))

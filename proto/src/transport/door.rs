@@ -83,7 +83,7 @@ impl Door {
         }
         let source = network(remote.ip());
         if self.greeted(&tcp, source).await.is_none() {
-            tracing::debug!(%remote, "a caller said nothing, or nothing of TLS");
+            tracing::debug!(%remote, "client sent no data, or data that is not TLS");
             return None;
         }
         // The handshake is on the heap, so that waiting connections stay small.
@@ -97,7 +97,7 @@ impl Door {
         source: IpAddr,
     ) -> Option<TlsConnection> {
         let Some(turn) = self.turn(&tcp, source).await else {
-            tracing::debug!(%remote, "a caller went away or came too late");
+            tracing::debug!(%remote, "client disconnected or timed out before the handshake");
             return None;
         };
         let handshake = TlsAcceptor::from(self.credentials.server()).accept(tcp);
@@ -108,7 +108,7 @@ impl Door {
                 return None;
             }
             Err(_) => {
-                tracing::debug!(%remote, "TLS handshake took too long");
+                tracing::debug!(%remote, "TLS handshake timed out");
                 return None;
             }
         };
@@ -125,7 +125,7 @@ impl Door {
             None => {
                 let places = timeout(self.options.turn_timeout, self.admitted(source)).await;
                 let Ok(Some(places)) = places else {
-                    tracing::debug!(%remote, "too many callers without a certificate");
+                    tracing::debug!(%remote, "too many clients without a certificate");
                     return None;
                 };
                 (Some(Stranger::new(self.options.stranger_timeout)), places)

@@ -36,15 +36,15 @@ impl Expired {
     /// was made with its key. All arguments but the signature are PEM.
     pub fn verify(cert: &[u8], signature: &[u8], csr: &[u8], roots: &[u8]) -> Result<Self> {
         let refused = |why: &dyn std::fmt::Display| {
-            Error::permission(format!("the expired certificate is refused: {why}"))
+            Error::permission(format!("the expired certificate was rejected: {why}"))
         };
         let chain = certificates("certificate", cert).map_err(|e| refused(&e))?;
         let Some((leaf, issuers)) = chain.split_first() else {
-            return Err(refused(&"there is none"));
+            return Err(refused(&"no certificate was sent"));
         };
         let (peer, (from_ns, until_ns)) = Peer::from_certificate(leaf)
             .zip(validity_ns(cert))
-            .ok_or_else(|| refused(&"it names no node, role and cluster"))?;
+            .ok_or_else(|| refused(&"it does not identify a node, role and cluster"))?;
         let roots = root_store(roots).map_err(|e| refused(&e))?;
         // As of its last second, because it was good until then.
         let last = Duration::from_nanos(u64::try_from(until_ns).unwrap_or(0));
@@ -57,7 +57,7 @@ impl Expired {
         let key = &parsed.public_key().subject_public_key.data;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
             .verify(&statement(csr), signature)
-            .map_err(|_| refused(&"the caller does not have its key"))?;
+            .map_err(|_| refused(&"the caller does not have its private key"))?;
         Ok(Self {
             peer,
             issued_ns: from_ns.saturating_add(CERT_BACKDATE_NS),

@@ -166,7 +166,7 @@ impl Caller {
                 peer.role.unit()
             ))),
             Self::Local | Self::Unknown(_) => {
-                Err(Error::permission("this call needs a node's certificate"))
+                Err(Error::permission("this call requires a node certificate"))
             }
         }
     }
@@ -192,5 +192,5 @@ pub(crate) fn caller_of(extensions: &http::Extensions) -> Result<Caller> {
     if extensions.get::<UdsConnectInfo>().is_some() {
         return Ok(Caller::Local);
     }
-    Err(Error::internal("a request came over no known listener"))
+    Err(Error::internal("a request arrived on an unknown listener"))
 }

@@ -50,7 +50,7 @@ impl From<Status> for Error {
             tonic::Code::PermissionDenied | tonic::Code::Unauthenticated => Code::Permission,
             tonic::Code::Unavailable => Code::Unavailable,
             tonic::Code::Unknown | tonic::Code::Internal | tonic::Code::Cancelled => {
-                return Error::unavailable(format!("the connection broke: {}", status.message()));
+                return Error::unavailable(format!("connection lost: {}", status.message()));
             }
             tonic::Code::DeadlineExceeded => Code::Timeout,
             tonic::Code::Unimplemented => Code::Unsupported,

@@ -386,7 +386,7 @@ async fn a_dead_address_fails_in_time_and_is_named() {
     let mute = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for (addr, said) in [
         (closed, "refused"),
-        (mute.local_addr().unwrap(), "no answer within 300ms"),
+        (mute.local_addr().unwrap(), "no response within 300ms"),
     ] {
         let began = Instant::now();
         let error = seen_as(addr, &trust, &options).await.unwrap_err();

@@ -36,7 +36,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
         for address in addresses {
             let Some(subnets) = subnets.get(address.network_id.as_str()) else {
                 wrong.push(format!(
-                    "{who} is on network {}, which is gone",
+                    "{who} is on network {}, which no longer exists",
                     address.network_id
                 ));
                 continue;
@@ -51,10 +51,10 @@ pub(super) fn check(world: &World) -> Vec<String> {
                 match addr.parse::<IpAddr>() {
                     Ok(addr) if subnet.contains(&addr) => {
                         if let Some(other) = owners.insert(addr, who.clone()) {
-                            wrong.push(format!("{other} and {who} have both {addr}"));
+                            wrong.push(format!("{other} and {who} both have {addr}"));
                         }
                     }
-                    _ => wrong.push(format!("{who} has {addr}, which is not of {subnet}")),
+                    _ => wrong.push(format!("{who} has {addr}, which is outside {subnet}")),
                 }
             }
         }
@@ -90,19 +90,19 @@ pub(super) fn check(world: &World) -> Vec<String> {
                 .is_some_and(|s| s.id() == service.id())
         };
         if !index(&service.virtual_addresses, &finds) {
-            wrong.push(format!("no address leads to service {}", service.name()));
+            wrong.push(format!("service {} is missing from the address index", service.name()));
         }
     }
     for task in world.tasks() {
         let finds = |addr| world.task_at(addr).is_some_and(|t| t.id() == task.id());
         if !index(task.held(), &finds) {
-            wrong.push(format!("no address leads to task {}", task.name()));
+            wrong.push(format!("task {} is missing from the address index", task.name()));
         }
     }
     let mut numbers = BTreeMap::new();
     for node in world.nodes().filter(|node| node.number != 0) {
         if let Some(other) = numbers.insert(node.number, node.id()) {
-            wrong.push(format!("{other} and {} have the same number", node.id()));
+            wrong.push(format!("nodes {other} and {} have the same number", node.id()));
         }
     }
     for task in world.tasks().filter(|t| t.is_live() && t.is_placed()) {

@@ -18,7 +18,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
                 for name in &held.names {
                     if let Some(other) = owners.insert((&held.kind, name), task.id()) {
                         wrong.push(format!(
-                            "node {}: {} {name} is given to both {other} and {}",
+                            "node {}: {} {name} is allocated to both {other} and {}",
                             node.id(),
                             held.kind,
                             task.id()
@@ -41,7 +41,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
                 .map(|g| g.count + i64::try_from(g.names.len()).unwrap_or(i64::MAX))
                 .sum();
             if given > has {
-                wrong.push(format!("node {}: {given} of {has} {kind} given", node.id()));
+                wrong.push(format!("node {}: {given} of {has} {kind} allocated", node.id()));
             }
         }
     }

@@ -31,7 +31,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
             let key = (task.node_id.as_str(), port.protocol, port.published_port);
             if let Some(other) = owners.insert(key, task.id()) {
                 wrong.push(format!(
-                    "port {} of node {} is given to tasks {other} and {}",
+                    "port {} on node {} is allocated to tasks {other} and {}",
                     port.published_port,
                     task.node_id,
                     task.id()

@@ -10,13 +10,13 @@ pub(super) fn check(world: &World) -> Vec<String> {
     for task in world.tasks().filter(|t| !t.is_terminal()) {
         if !task.node_id.is_empty() && world.node(&task.node_id).is_none() {
             wrong.push(format!(
-                "task {} is on node {}, which is gone",
+                "task {} is on node {}, which no longer exists",
                 task.id(),
                 task.node_id
             ));
         }
         if task.state() >= TaskState::Assigned && task.node_id.is_empty() {
-            wrong.push(format!("task {} is assigned to no node", task.id()));
+            wrong.push(format!("task {} is assigned but has no node", task.id()));
         }
     }
     wrong

@@ -16,7 +16,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
         let used = service.spec.iter().flat_map(file::used_by);
         for id in used.filter(|id| file::by_id(world, id).is_none()) {
             wrong.push(format!(
-                "service {} refers to {id}, which is neither secret nor config",
+                "service {} refers to {id}, which is not a secret or config",
                 service.name()
             ));
         }
@@ -25,7 +25,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
         let next = &file.superseded_by;
         if !next.is_empty() && world.secret_named(file.name()).is_none() {
             wrong.push(format!(
-                "secret {} is old, and there is no new one",
+                "secret {} is superseded, but has no successor",
                 file.id()
             ));
         }
@@ -33,14 +33,14 @@ pub(super) fn check(world: &World) -> Vec<String> {
     for task in world.tasks() {
         let Some(service) = world.service(&task.service_id) else {
             if task.is_live() {
-                wrong.push(format!("task {} is live, its service is gone", task.id()));
+                wrong.push(format!("task {} is live, but its service no longer exists", task.id()));
             }
             continue;
         };
         // A large service may have let go of the templates of ended tasks.
         if !task.is_terminal() && service.template(task.template_version).is_none() {
             wrong.push(format!(
-                "task {} is of template {}, which service {} does not have",
+                "task {} uses template {}, which service {} does not have",
                 task.id(),
                 task.template_version,
                 service.name()

@@ -27,7 +27,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
         let running = live.iter().filter(|t| t.state() == TaskState::Running);
         let running = running.count();
         if running > 1 {
-            wrong.push(format!("{key:?} has {running} tasks that run"));
+            wrong.push(format!("{key:?} has {running} running tasks"));
         }
     }
     wrong

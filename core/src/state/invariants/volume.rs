@@ -27,7 +27,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
             let is_here = current.iter().any(|copy| copy.node_id == task.node_id);
             if stage == Some(Stage::Finishing) && is_here {
                 wrong.push(format!(
-                    "task {} may write to {name} during its last copy",
+                    "task {} may write to {name} during its final copy",
                     task.id()
                 ));
             }

@@ -43,7 +43,7 @@ pub(super) fn shared(field: &str, subnet: &Subnet) -> Result<String> {
             format!("{field}.range"),
             format!("{all} has too few addresses for an attachable network"),
         )
-        .hint("half of them are for containers that are no tasks: give it 8 or more")
+        .hint("use at least 8 addresses: half of them are reserved for standalone containers")
     })?;
     Ok(upper.to_string())
 }

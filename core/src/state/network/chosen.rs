@@ -53,7 +53,7 @@ pub fn free(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
                 .map(|why| Error::invalid(field, why));
             if let Some(error) = taken {
                 return Err(error.hint(format!(
-                    "skep network inspect --verbose {} shows who has which address",
+                    "skep network inspect --verbose {} lists the addresses in use",
                     network.name()
                 )));
             }
@@ -98,7 +98,7 @@ impl<'a> Unsuitable<'a> {
     fn why(&self, addr: Ipv4Addr) -> Option<String> {
         let (name, net) = (self.network, self.net);
         if !net.contains(&addr) || addr == net.network() || addr == net.broadcast() {
-            return Some(format!("{addr} is not of network {name}, which has {net}"));
+            return Some(format!("{addr} is not a usable address on network {name} ({net})"));
         }
         if self.gateway == Some(addr) {
             return Some(format!("{addr} is the gateway of network {name}"));
@@ -108,12 +108,12 @@ impl<'a> Unsuitable<'a> {
         }
         if self.beside.contains(&addr.into()) {
             return Some(format!(
-                "the IPv6 address beside {addr} on network {name} is the gateway or reserved"
+                "the IPv6 address paired with {addr} on network {name} is the gateway or reserved"
             ));
         }
         let left = self.left.filter(|left| left.contains(&addr))?;
         Some(format!(
-            "{addr} is of {left}, which network {name} keeps for containers that are no tasks"
+            "{addr} is in {left}, which network {name} reserves for standalone containers"
         ))
     }
 }
@@ -123,7 +123,7 @@ impl<'a> Unsuitable<'a> {
 /// theirs, because an automatically assigned address may be made static.
 fn holder(world: &World, (id, slot): (&str, u64), addr: Ipv4Addr) -> Option<String> {
     if let Some(other) = world.chooser(addr).filter(|other| other.id() != id) {
-        return Some(format!("{addr} is chosen for service {}", other.name()));
+        return Some(format!("{addr} is a static address of service {}", other.name()));
     }
     if let Some(service) = world.service_at(addr) {
         return (service.id() != id || slot != 0)

@@ -47,8 +47,9 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
     // Loopback, IPv4-mapped addresses and the like are below 0100::.
     if first.octets()[0] == 0 || first.is_multicast() || first.is_unicast_link_local() {
         return Err(
-            Error::invalid(at, format!("{net} has a meaning of its own")).hint(
-                "take one of fd00::/8, one that your hosts' provider routes to them, or none",
+            Error::invalid(at, format!("{net} is a special-purpose range")).hint(
+                "use a subnet of fd00::/8 or one that your provider routes to the hosts, or omit \
+                 it",
             ),
         );
     }
@@ -65,9 +66,9 @@ pub(super) fn fits(field: &str, ipv6: &Subnet, ipv4: &Subnet) -> Result<()> {
     }
     Err(Error::invalid(
         field,
-        format!("{given} has fewer addresses than {beside}, and each task gets one of both"),
+        format!("{given} has fewer addresses than {beside}, and each task needs one from both"),
     )
-    .hint("take a larger one, such as a /64, or name a smaller one of IPv4 beside it"))
+    .hint("use a larger subnet, such as a /64, or a smaller IPv4 subnet"))
 }
 
 /// Returns the range that addresses are assigned from.
@@ -102,7 +103,7 @@ pub(super) fn free_subnet(world: &World) -> Result<Subnet> {
             Code::Exhausted,
             format!("no subnet is left: every /{SUBNET_BITS} of {site} is in use by a network"),
         )
-        .hint("remove networks that nobody uses: skep network prune")),
+        .hint("remove unused networks: skep network prune")),
     }
 }
 

@@ -63,19 +63,19 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
                 spec.name
             ),
         )
-        .hint("every host has one of that name: choose another"));
+        .hint("every host has a network with that name; choose another name"));
     }
     check::labels("spec.labels", &spec.labels)?;
     if !spec.driver.is_empty() && spec.driver != DRIVER {
         return Err(Error::new(
             Code::Unsupported,
             format!(
-                "driver {:?} makes networks of one host, not of the swarm",
+                "driver {:?} creates single-host networks, not swarm networks",
                 spec.driver
             ),
         )
         .at("spec.driver")
-        .hint("leave the driver out, or say overlay"));
+        .hint("omit the driver, or use overlay"));
     }
     if spec.ingress && (spec.attachable || spec.internal) {
         let (field, what) = if spec.attachable {
@@ -85,7 +85,7 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
         };
         return Err(Error::invalid(
             field,
-            format!("an ingress network cannot be {what}: only published ports lead through it"),
+            format!("an ingress network cannot be {what}: it only carries traffic for published ports"),
         ));
     }
     for (i, wanted) in spec.subnets.iter().enumerate() {
@@ -94,9 +94,9 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
         if before.any(|other| is_ipv6(other) == is_ipv6(wanted)) {
             return Err(Error::invalid(
                 field,
-                "is a second one: a network has one subnet of IPv4, and one of IPv6",
+                "is one too many: a network has at most one IPv4 and one IPv6 subnet",
             )
-            .hint("give one that is large enough for all, or several networks"));
+            .hint("use one subnet that is large enough, or several networks"));
         }
         canonical_subnet(&field, wanted)?;
     }
@@ -123,7 +123,7 @@ fn options(spec: &NetworkSpec) -> Result<Vec<String>> {
                     ));
                 }
             }
-            _ => warnings.push(format!("option {key} does nothing for overlay networks")),
+            _ => warnings.push(format!("option {key} has no effect on overlay networks")),
         }
     }
     Ok(warnings)

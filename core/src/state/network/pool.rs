@@ -27,7 +27,7 @@ pub fn validate_pools(spec: &ClusterSpec) -> Result<()> {
     if spec.address_pools.len() > POOLS_MAX {
         return Err(Error::invalid(
             "address_pools",
-            format!("are more than {POOLS_MAX}"),
+            format!("has more than {POOLS_MAX} pools"),
         ));
     }
     let bits = match spec.subnet_bits {
@@ -39,7 +39,7 @@ pub fn validate_pools(spec: &ClusterSpec) -> Result<()> {
             "subnet_bits",
             format!("subnet size is out of range: {bits}"),
         )
-        .hint(format!("it lies between {BITS_MIN} and {BITS_MAX}")));
+        .hint(format!("it must be between {BITS_MIN} and {BITS_MAX}")));
     }
     let mut before: Vec<Ipv4Net> = Vec::new();
     for (i, text) in spec.address_pools.iter().enumerate() {
@@ -51,7 +51,7 @@ pub fn validate_pools(spec: &ClusterSpec) -> Result<()> {
                 format!("invalid CIDR: {text:?}. Subnet size is too small for pool: {bits}"),
             )
             .hint(
-                "make the pool larger, or the subnets smaller: --default-addr-pool-mask-length",
+                "use a larger pool, or smaller subnets: --default-addr-pool-mask-length",
             ));
         }
         if let Some(other) = before
@@ -122,8 +122,8 @@ pub fn free_subnet(world: &World) -> Result<Subnet> {
                 ),
             )
             .hint(
-                "remove networks that nobody uses (skep network prune), or name a subnet from \
-                 elsewhere: --subnet",
+                "remove unused networks (skep network prune), or use --subnet to choose one \
+                 outside the pool",
             )
         })
 }

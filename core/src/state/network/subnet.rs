@@ -36,8 +36,8 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
         || first.octets()[0] == 0
     {
         return Err(
-            Error::invalid(at, format!("{net} has a meaning of its own"))
-                .hint("take one of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"),
+            Error::invalid(at, format!("{net} is a special-purpose range"))
+                .hint("use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"),
         );
     }
     completed(field, wanted, net.into(), EXAMPLE)
@@ -51,13 +51,13 @@ pub(super) fn completed(field: &str, wanted: &Subnet, net: IpNet, example: &str)
         let addr = text.parse::<IpAddr>().ok();
         let addr = addr.filter(|addr| addr.is_ipv4() == net.addr().is_ipv4());
         let addr = addr.ok_or_else(|| {
-            Error::invalid(field.as_str(), format!("{text:?} is no {family} address"))
+            Error::invalid(field.as_str(), format!("{text:?} is not an {family} address"))
         })?;
         let is_broadcast = addr.is_ipv4() && addr == net.broadcast();
         if !net.contains(&addr) || addr == net.network() || is_broadcast {
             return Err(Error::invalid(
                 field,
-                format!("{addr} is no address that {net} has to give"),
+                format!("{addr} is not a usable address in {net}"),
             ));
         }
         Ok(addr)
@@ -107,14 +107,14 @@ where
     N: Copy + FromStr + Into<IpNet>,
 {
     let net: N = text.parse().map_err(|_| {
-        Error::invalid(field, format!("{text:?} is no subnet")).hint(format!(
-            "write it as an address and the length of its prefix: {example}"
+        Error::invalid(field, format!("{text:?} is not a valid subnet")).hint(format!(
+            "use CIDR notation: {example}"
         ))
     })?;
     let (said, whole) = (net.into(), net.into().trunc());
     if said != whole {
         return Err(
-            Error::invalid(field, format!("{said} names a host in {whole}"))
+            Error::invalid(field, format!("{said} is a host address in {whole}"))
                 .hint(format!("say {whole}")),
         );
     }
@@ -137,7 +137,7 @@ pub fn overlapping(world: &World, subnet: &Subnet, field: &str) -> Result<()> {
                     format!("{net} overlaps with {taken} of network {}", network.name()),
                 )
                 .at(field)
-                .hint("leave it out to have a free one chosen"));
+                .hint("omit the subnet to have a free one allocated"));
             }
         }
     }
@@ -146,11 +146,12 @@ pub fn overlapping(world: &World, subnet: &Subnet, field: &str) -> Result<()> {
             return Err(Error::invalid(
                 field,
                 format!(
-                    "{net} has the address of node {} ({addr}): tasks could not reach it",
+                    "{net} contains the address of node {} ({addr}): tasks could not reach that \
+                     node",
                     node.hostname()
                 ),
             )
-            .hint("leave it out to have a free one chosen"));
+            .hint("omit the subnet to have a free one allocated"));
         }
     }
     Ok(())

@@ -22,17 +22,17 @@ pub fn validate(spec: &ServiceSpec) -> Result<()> {
         }
         if network::is_of_the_engine(&attachment.network) {
             let what = format!(
-                "the engine gives the addresses on its network {}",
+                "addresses on the engine's network {} are assigned by the engine",
                 attachment.network
             );
-            return Err(Error::invalid(at, what).hint("leave the addresses out"));
+            return Err(Error::invalid(at, what).hint("omit the addresses"));
         }
         let mut seen = BTreeSet::new();
         let addr = |field: String, text: &str| match text.parse::<Ipv4Addr>() {
             Ok(addr) => Ok((field, addr)),
             Err(_) => Err(Error::invalid(
                 field,
-                format!("{text:?} is no IPv4 address"),
+                format!("{text:?} is not an IPv4 address"),
             )),
         };
         let mut all = Vec::new();
@@ -48,7 +48,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<()> {
         }
         for (field, addr) in all {
             if !seen.insert(addr) {
-                return Err(Error::invalid(field, format!("{addr} is given twice")));
+                return Err(Error::invalid(field, format!("{addr} is listed twice")));
             }
         }
         if !attachment.addrs.is_empty() {
@@ -65,9 +65,9 @@ fn own(at: &str, spec: &ServiceSpec) -> Result<()> {
     }
     Err(Error::invalid(
         format!("{at}.virtual_addr"),
-        "a service has no address of its own in endpoint mode dnsrr: its name leads to its tasks",
+        "a service in endpoint mode dnsrr has no virtual address: its name resolves to its tasks",
     )
-    .hint("choose its tasks' addresses (ip), or leave the mode out"))
+    .hint("set task addresses instead (ip), or omit the mode"))
 }
 
 fn of_tasks(at: &str, attachment: &NetworkAttachment, spec: &ServiceSpec) -> Result<()> {
@@ -75,20 +75,20 @@ fn of_tasks(at: &str, attachment: &NetworkAttachment, spec: &ServiceSpec) -> Res
     if !matches!(spec.mode, None | Some(Mode::Replicated(_))) {
         return Err(Error::invalid(
             field,
-            "tasks of a global service or of a job have no places to give addresses to",
+            "tasks of a global service or a job have no slots to assign addresses to",
         )
-        .hint("choose the service's own address instead (vip), or make it replicated"));
+        .hint("set the service's virtual address instead (vip), or use replicated mode"));
     }
     let has = u64::try_from(attachment.addrs.len()).unwrap_or(u64::MAX);
     let replicas = spec.replicas();
     if replicas > has {
         let what = match has {
-            1 => format!("is one address for {replicas} replicas"),
+            1 => format!("has one address for {replicas} replicas"),
             _ => format!("has {has} addresses for {replicas} replicas"),
         };
         return Err(Error::invalid(field, what).hint(
-            "give each its own: ip=FIRST-LAST, or several ip=; or choose the service's own \
-             address (vip), whatever the number of its tasks",
+            "give each replica an address (ip=FIRST-LAST, or several ip=), or set the service's \
+             virtual address (vip), which works for any number of tasks",
         ));
     }
     let first = |config: &Option<UpdateConfig>| {
@@ -103,10 +103,10 @@ fn of_tasks(at: &str, attachment: &NetworkAttachment, spec: &ServiceSpec) -> Res
         if first(config) {
             return Err(Error::invalid(
                 order,
-                "start-first runs a new task beside the old one, and both would need the address \
-                 that is chosen for their place",
+                "start-first runs the new task alongside the old one, and both would need their \
+                 slot's static address",
             )
-            .hint("use stop-first, or choose the service's own address (vip) instead"));
+            .hint("use stop-first, or set the service's virtual address (vip) instead"));
         }
     }
     Ok(())
@@ -184,16 +184,16 @@ mod tests {
             (
                 spec(1, "here", &[]),
                 "task.networks[0].virtual_addr",
-                "no IPv4",
+                "not an IPv4",
             ),
             (spec(2, two[1], &two), "task.networks[0].addrs[1]", "twice"),
             (
                 start_first(spec(1, "", &two)),
                 "update.order",
-                "beside the old one",
+                "alongside the old one",
             ),
             (dnsrr, "task.networks[0].virtual_addr", "dnsrr"),
-            (global, "task.networks[0].addrs", "no places"),
+            (global, "task.networks[0].addrs", "no slots"),
         ] {
             let error = validate(&wrong).unwrap_err();
             assert_eq!(error.field, field);

@@ -31,7 +31,7 @@ pub(super) fn validate(task: &TaskSpec, warnings: &mut Vec<String>) -> Result<()
         if !names.insert(companion.name.as_str()) {
             return Err(Error::invalid(
                 name,
-                format!("another container is called {}, too", companion.name),
+                format!("duplicate container name {}", companion.name),
             ));
         }
         one(&field, companion, warnings)?;
@@ -43,7 +43,7 @@ fn one(field: &str, companion: &Companion, warnings: &mut Vec<String>) -> Result
     let kind: CompanionKind = check::known(&format!("{field}.kind"), companion.kind)?;
     let at = format!("{field}.container");
     let spec = companion.container.as_ref().ok_or_else(|| {
-        Error::invalid(&at, "is missing").hint("say at least which image it is to run")
+        Error::invalid(&at, "is missing").hint("specify at least an image")
     })?;
     container::validate(&at, spec, warnings)?;
     if let Some(wanted) = &companion.resources {
@@ -52,14 +52,14 @@ fn one(field: &str, companion: &Companion, warnings: &mut Vec<String>) -> Result
     if let Some(name) = of_the_main_one(spec) {
         return Err(Error::invalid(
             format!("{at}.{name}"),
-            "is the main container's, and holds for all containers of the task",
+            "can only be set on the main container, and applies to all containers in the task",
         )
         .hint(format!("set task.container.{name}")));
     }
     if kind == CompanionKind::Init && spec.health.is_some() {
         return Err(Error::invalid(
             format!("{at}.health"),
-            "an init container has no health check: it is done when it ends",
+            "an init container cannot have a health check: it is done when it exits",
         ));
     }
     Ok(())

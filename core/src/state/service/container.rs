@@ -88,7 +88,7 @@ fn env(field: &str, env: &[String]) -> Result<()> {
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         if name.is_empty() {
             return Err(
-                Error::invalid(at, format!("{variable:?} has no name")).hint("write NAME=value")
+                Error::invalid(at, format!("{variable:?} has no name")).hint("use NAME=value")
             );
         }
         placeholder::validate(&at, value)?;
@@ -104,8 +104,8 @@ fn user(field: &str, user: &str) -> Result<()> {
     check::word(field, user)?;
     let (name, group) = user.split_once(':').unwrap_or((user, "0"));
     if name.is_empty() || group.is_empty() || group.contains(':') {
-        return Err(Error::invalid(field, format!("{user:?} is not a user"))
-            .hint("write a name or UID, with a group or GID after a colon if need be"));
+        return Err(Error::invalid(field, format!("{user:?} is not a valid user"))
+            .hint("use a name or UID, optionally followed by a colon and a group or GID"));
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ fn shared_memory(field: &str, spec: &ContainerSpec) -> Result<()> {
     if !(0..=SHM_BYTES_MAX).contains(&size) {
         return Err(Error::invalid(
             at,
-            format!("{size} is not between 0 (the engine's own) and 1PiB"),
+            format!("must be between 0 (engine default) and 1PiB, got {size}"),
         ));
     }
     let mounted = |mount: &&Mount| check::clean_path(&mount.target) == "/dev/shm";
@@ -126,7 +126,7 @@ fn shared_memory(field: &str, spec: &ContainerSpec) -> Result<()> {
         Some(i) if size != 0 => Err(check::conflict(
             &at,
             &format!("{field}.mounts[{i}].target"),
-            "is about /dev/shm",
+            "configures /dev/shm",
         )),
         _ => Ok(()),
     }
@@ -149,7 +149,7 @@ fn hostname(field: &str, hostname: &str) -> Result<()> {
     // 64 characters are the kernel's limit.
     if hostname.len() > 64 || !hostname.split('.').all(label) {
         return Err(
-            Error::invalid(field, format!("{hostname:?} is not a host name"))
+            Error::invalid(field, format!("{hostname:?} is not a valid host name"))
                 .hint("use letters, digits, - and dots; at most 64 characters"),
         );
     }
@@ -182,7 +182,7 @@ fn stop_signal(field: &str, signal: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(field, format!("{signal:?} is not a signal"))
-        .hint("write a name such as SIGTERM, or a number from 1 to 64"))
+        .hint("use a name such as SIGTERM, or a number from 1 to 64"))
 }
 
 /// Checks a test that the node makes itself, by a connection to a port of the container.
@@ -195,9 +195,9 @@ fn from_outside(field: &str, test: &[String]) -> Result<()> {
         ["TCP", port] if is_port(port) => Ok(()),
         ["HTTP", ..] => Err(Error::invalid(
             field,
-            "HTTP is followed by a port and a path, such as 8080 and /health",
+            "HTTP must be followed by a port and a path, such as 8080 and /health",
         )),
-        _ => Err(Error::invalid(field, "TCP is followed by a port")),
+        _ => Err(Error::invalid(field, "TCP must be followed by a port")),
     }
 }
 
@@ -206,23 +206,23 @@ fn health(field: &str, health: &HealthCheck) -> Result<()> {
     let at = format!("{field}.test");
     match (health.test.first().map(String::as_str), health.test.len()) {
         (None, _) | (Some("NONE"), 1) => {}
-        (Some("NONE"), _) => return Err(Error::invalid(at, "NONE stands alone")),
+        (Some("NONE"), _) => return Err(Error::invalid(at, "NONE takes no arguments")),
         (Some("CMD-SHELL"), 2) => {}
         (Some("CMD-SHELL"), _) => {
             return Err(Error::invalid(
                 at,
-                "CMD-SHELL is followed by one command line",
+                "CMD-SHELL must be followed by one command line",
             ));
         }
         (Some("CMD"), 2..) => {}
-        (Some("CMD"), _) => return Err(Error::invalid(at, "CMD is followed by a command")),
+        (Some("CMD"), _) => return Err(Error::invalid(at, "CMD must be followed by a command")),
         (Some("HTTP" | "TCP"), _) => from_outside(&at, &health.test)?,
         (Some(other), _) => {
             return Err(Error::invalid(
                 format!("{at}[0]"),
-                format!("{other:?} is not a kind of check"),
+                format!("unknown health check type {other:?}"),
             )
-            .hint("it can be NONE, CMD, CMD-SHELL, HTTP, TCP"));
+            .hint("valid values: NONE, CMD, CMD-SHELL, HTTP, TCP"));
         }
     }
     for (name, value) in [
@@ -234,7 +234,7 @@ fn health(field: &str, health: &HealthCheck) -> Result<()> {
         check::duration_from(&format!("{field}.{name}"), value, HEALTH_DURATION_NS_MIN)?;
     }
     if !(0..=i64::from(i32::MAX)).contains(&health.retries) {
-        return Err(Error::invalid(format!("{field}.retries"), "is 0 or more"));
+        return Err(Error::invalid(format!("{field}.retries"), "must not be negative"));
     }
     Ok(())
 }
@@ -248,8 +248,8 @@ fn hosts(field: &str, hosts: &[String]) -> Result<()> {
         let valid = address == "host-gateway" || address.parse::<IpAddr>().is_ok();
         if !valid || parts.next().is_none() || line.chars().any(char::is_control) {
             return Err(
-                Error::invalid(at, format!("{line:?} is not an address and a name"))
-                    .hint("write \"10.0.0.7 db\""),
+                Error::invalid(at, format!("expected an address and a host name, got {line:?}"))
+                    .hint("for example \"10.0.0.7 db\""),
             );
         }
     }
@@ -286,7 +286,7 @@ fn registry_auth(field: &str, auth: &str) -> Result<()> {
         return Ok(());
     }
     Err(
-        Error::invalid(field, "is not base64 of a JSON object with credentials")
-            .hint("send what Docker's X-Registry-Auth header holds"),
+        Error::invalid(field, "is not a base64-encoded JSON object with credentials")
+            .hint("use the format of Docker's X-Registry-Auth header"),
     )
 }

@@ -95,11 +95,11 @@ fn follow(world: &World, spec: &ServiceSpec) -> Result<()> {
 fn circle(path: &[&str]) -> Error {
     Error::invalid(
         "depends_on",
-        format!("services wait for each other: {}", path.join(" -> ")),
+        format!("dependency cycle between services: {}", path.join(" -> ")),
     )
     .on(format!(
         "service {}",
         path.first().copied().unwrap_or_default()
     ))
-    .hint("leave one of them out: none of them would ever start")
+    .hint("remove one of the dependencies, or none of these services can start")
 }

@@ -44,14 +44,14 @@ pub(super) fn validate(
         if !(1..=PORT_MAX).contains(&port.target_port) {
             return Err(Error::invalid(
                 format!("{at}.target_port"),
-                format!("{} is not a port: 1 to {PORT_MAX}", port.target_port),
+                format!("{} is not a valid port: must be 1 to {PORT_MAX}", port.target_port),
             ));
         }
         if port.published_port > PORT_MAX {
             return Err(Error::invalid(
                 format!("{at}.published_port"),
                 format!(
-                    "{} is not a port: 1 to {PORT_MAX}, or 0 to have one chosen",
+                    "{} is not a valid port: must be 1 to {PORT_MAX}, or 0 to have one assigned",
                     port.published_port
                 ),
             ));
@@ -79,7 +79,8 @@ pub(super) fn validate(
             && protocol == PortProtocol::Tcp
         {
             warnings.push(
-                "port 22 is published on every host: ssh to a host ends up in the service's tasks"
+                "port 22 is published on every host: SSH connections to a host will reach the \
+                 service's tasks instead"
                     .to_owned(),
             );
         }
@@ -97,11 +98,11 @@ pub(super) fn validate(
         return Err(Error::invalid(
             format!("{field}.ports"),
             format!(
-                "has {count} {protocol} ports without a published number; at most {most} numbers can \
-                 be chosen, {first} to {last}"
+                "has {count} {protocol} ports without a published port; at most {most} can be \
+                 assigned automatically, {first} to {last}"
             ),
         )
-        .hint("say which numbers to publish"));
+        .hint("specify the published ports"));
     }
     virtual_ports(field, endpoint, resolution)
 }
@@ -115,14 +116,14 @@ fn virtual_ports(field: &str, endpoint: &EndpointSpec, resolution: EndpointMode)
         if resolution == EndpointMode::Dnsrr {
             let what = "a service in mode dnsrr has no virtual address";
             return Err(Error::invalid(at, what)
-                .hint("use the mode vip, or let clients connect to the tasks' own port"));
+                .hint("use mode vip, or have clients connect directly to the target port"));
         }
         for (name, number) in [
             ("published_port", port.published_port),
             ("target_port", port.target_port),
         ] {
             if !(1..=PORT_MAX).contains(&number) {
-                let what = format!("{number} is not a port: 1 to {PORT_MAX}");
+                let what = format!("{number} is not a valid port: must be 1 to {PORT_MAX}");
                 return Err(Error::invalid(format!("{at}.{name}"), what));
             }
         }
@@ -133,11 +134,11 @@ fn virtual_ports(field: &str, endpoint: &EndpointSpec, resolution: EndpointMode)
             ..PortConfig::default()
         };
         if *port != plain {
-            let what = "a port of a virtual address has a number, a target and a protocol only";
+            let what = "a port on a virtual address only takes a number, a target and a protocol";
             return Err(Error::invalid(at, what));
         }
         if let Some(other) = known.get(&(port.published_port, protocol)) {
-            let what = format!("has port {}/{}", port.published_port, protocol.word());
+            let what = format!("uses port {}/{}", port.published_port, protocol.word());
             return Err(check::conflict(&at, other, what));
         }
         known.insert((port.published_port, protocol), at);
@@ -150,15 +151,15 @@ fn proxy_protocol(field: &str, port: &PortConfig) -> Result<()> {
     match port.proxy_protocol {
         0 => Ok(()),
         1 | 2 if port.mode() == PortMode::Host => wrong(
-            "is for ports in mode ingress: those in mode host are the engine's",
-            "publish it in mode ingress, or leave it out",
+            "requires mode ingress: ports in mode host are published by the engine",
+            "publish the port in mode ingress, or omit this option",
         ),
         1 | 2 if port.protocol() != PortProtocol::Tcp => wrong(
-            "is for TCP",
-            "leave it out: tasks see the client's own address",
+            "only applies to TCP",
+            "omit it: tasks already see the client's address",
         ),
         1 | 2 => Ok(()),
-        other => wrong(&format!("there is no version {other}"), "say 1 or 2"),
+        other => wrong(&format!("unsupported version {other}"), "use 1 or 2"),
     }
 }
 
@@ -173,16 +174,16 @@ fn bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
     let addr = bind.parse::<IpAddr>().ok();
     if addr.is_some_and(|addr| addr.is_unspecified()) || net.is_some_and(|n| n.prefix_len() == 0) {
         return wrong(
-            format!("{bind} stands for all addresses"),
-            "leave bind out to open the port on all of them".to_owned(),
+            format!("{bind} is the wildcard address"),
+            "omit bind to listen on all addresses".to_owned(),
         );
     }
     if let Some(IpAddr::V6(addr)) = addr.or(net.map(|net| net.addr()))
         && addr.is_unicast_link_local()
     {
         return wrong(
-            format!("{addr} means something else on each interface"),
-            "name the interface instead".to_owned(),
+            format!("{addr} is ambiguous without an interface"),
+            "specify the interface instead".to_owned(),
         );
     }
     if addr.is_some() {
@@ -190,9 +191,9 @@ fn bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
     }
     if mode == PortMode::Host {
         return wrong(
-            format!("{bind:?} is no address"),
-            "engines open ports in mode host on one address; mode ingress knows CIDRs and \
-             interfaces"
+            format!("{bind:?} is not an IP address"),
+            "in mode host the engine binds a single address; CIDRs and interfaces require mode \
+             ingress"
                 .to_owned(),
         );
     }
@@ -200,12 +201,12 @@ fn bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
         return match net == net.trunc() {
             true => Ok(()),
             false => wrong(
-                format!("{net} names a host in {}", net.trunc()),
-                format!("say {} or {}", net.addr(), net.trunc()),
+                format!("{net} is a host address in {}", net.trunc()),
+                format!("use {} or {}", net.addr(), net.trunc()),
             ),
         };
     }
-    let hint = "give an address, a CIDR (10.0.0.0/8, 2001:db8::/32), or the name of an interface";
+    let hint = "use an address, a CIDR (10.0.0.0/8, 2001:db8::/32), or an interface name";
     let is_name = bind.starts_with(|c: char| c.is_ascii_alphabetic())
         && bind
             .chars()
@@ -215,7 +216,7 @@ fn bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
         return wrong(what, hint.to_owned());
     }
     if bind.len() > INTERFACE_LEN_MAX {
-        let what = format!("{bind:?} is longer than the name of an interface");
+        let what = format!("{bind:?} is too long for an interface name");
         return wrong(what, hint.to_owned());
     }
     Ok(())
@@ -284,7 +285,7 @@ pub fn free_to_publish(world: &World, id: &str, spec: &ServiceSpec) -> Result<()
                     other.id()
                 ),
             )
-            .hint("publish another one, or 0 to have one chosen"));
+            .hint("publish another port, or 0 to have one assigned"));
         }
     }
     if has_ingress_port(spec.endpoint.as_ref()) && world.ingress().is_none() {
@@ -293,7 +294,7 @@ pub fn free_to_publish(world: &World, id: &str, spec: &ServiceSpec) -> Result<()
             "service needs ingress network, but no ingress network is present",
         )
         .at("endpoint.ports")
-        .hint("make one: skep network create --ingress ingress"));
+        .hint("create one: skep network create --ingress ingress"));
     }
     Ok(())
 }
@@ -332,7 +333,7 @@ fn of_hosts(world: &World, at: &str, port: &PortConfig) -> Result<()> {
                 .map(|s| s.data_path_port)
                 .filter(|port| *port != 0)
                 .unwrap_or(DATA_PATH_PORT_DEFAULT);
-            (port.published_port == data).then_some("hosts carry networks over")
+            (port.published_port == data).then_some("hosts use for overlay traffic")
         }
         PortProtocol::Sctp => None,
     };
@@ -342,7 +343,7 @@ fn of_hosts(world: &World, at: &str, port: &PortConfig) -> Result<()> {
             at,
             format!("{} is the port that {what}", port.published_port),
         )
-        .hint("publish another one")),
+        .hint("publish another port")),
     }
 }
 

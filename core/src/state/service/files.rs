@@ -40,7 +40,7 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
             let path = check::clean_path(&path(word, reference));
             let target = format!("{at}.target");
             if path == "/" {
-                return Err(Error::invalid(target, "names no file"));
+                return Err(Error::invalid(target, "has no file name"));
             }
             if let Some((_, other_word, name)) = targets.get(&path) {
                 let what = if *other_word == word { word } else { "file" };
@@ -66,7 +66,7 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
             return Err(check::conflict(
                 target,
                 other,
-                format!("needs {path} as a folder, which is a file"),
+                format!("uses {path}, but one needs a directory there and the other a file"),
             ));
         }
     }
@@ -94,7 +94,7 @@ fn one(at: &str, reference: &FileReference) -> Result<()> {
     if reference.id.is_empty() && reference.name.is_empty() {
         return Err(Error::invalid(
             format!("{at}.name"),
-            "malformed reference: neither a name nor an id is given",
+            "malformed reference: a name or an id is required",
         ));
     }
     check::text(&format!("{at}.name"), &reference.name)?;
@@ -104,19 +104,19 @@ fn one(at: &str, reference: &FileReference) -> Result<()> {
         let length = reference.target.len();
         return Err(Error::invalid(
             target,
-            format!("is {length} bytes long; a path in Linux has at most {PATH_BYTES_MAX}"),
+            format!("is {length} bytes long; Linux paths are limited to {PATH_BYTES_MAX}"),
         ));
     }
     if reference.target.split('/').any(|part| part == "..") {
         return Err(Error::invalid(
             target,
-            format!("{:?} goes up with ..", reference.target),
+            format!("{:?} must not contain ..", reference.target),
         ));
     }
     if reference.target.ends_with('/') {
         return Err(Error::invalid(
             target,
-            format!("{:?} is a folder; name the file", reference.target),
+            format!("{:?} is a directory; specify a file", reference.target),
         ));
     }
     for (name, value) in [("uid", &reference.uid), ("gid", &reference.gid)] {
@@ -125,14 +125,14 @@ fn one(at: &str, reference: &FileReference) -> Result<()> {
                 format!("{at}.{name}"),
                 format!("{value:?} is not a number"),
             )
-            .hint("the container's users are not known here: give the number"));
+            .hint("use a numeric id: names inside the container cannot be resolved here"));
         }
     }
     if reference.mode > MODE_MAX {
         return Err(Error::invalid(
             format!("{at}.mode"),
             format!(
-                "{:o} has more than the permission bits 7777",
+                "{:o} has bits outside the permission mask 7777",
                 reference.mode
             ),
         ));

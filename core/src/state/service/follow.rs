@@ -18,16 +18,16 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
     }
     if spec.follow_image_ns < INTERVAL_NS_MIN {
         return Err(
-            Error::invalid(field, "is under 30 s, which registries may refuse")
-                .hint("10m asks every ten minutes; 0 switches it off"),
+            Error::invalid(field, "must be at least 30 s, or registries may refuse the requests")
+                .hint("10m checks every ten minutes; 0 disables checking"),
         );
     }
     if spec.is_job() && spec.schedule.is_none() {
         return Err(Error::invalid(
             field,
-            "is set for a job, which every new image would run again",
+            "cannot be set for a job: every new image would run it again",
         )
-        .hint("with a schedule, the next run has the new image"));
+        .hint("with a schedule, the next run uses the new image"));
     }
     let Some(container) = spec.container() else {
         return Ok(());
@@ -42,12 +42,12 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
             format!("has no tag to follow: the image is pinned by digest ({image})"),
         )
         .hint(format!(
-            "name the tag, too: set task.container.image to {name}:latest"
+            "include the tag: set task.container.image to {name}:latest"
         )));
     }
     warnings.push(format!(
-        "image {image} is the one that a manager's engine has, and not a registry's: there is no tag \
-         to follow, until an update finds the image in its registry"
+        "image {image} comes from a manager's engine, not from a registry: there is no tag to \
+         follow until an update finds the image in its registry"
     ));
     Ok(())
 }

@@ -24,7 +24,7 @@ pub(super) fn validate(field: &str, image: &str) -> Result<()> {
             field,
             format!("{image:?} is not a valid repository/tag: {fault}"),
         )
-        .hint("write it as [REGISTRY/]NAME[:TAG][@DIGEST], the name in lower case")),
+        .hint("use [REGISTRY/]NAME[:TAG][@DIGEST], with the name in lower case")),
     }
 }
 
@@ -33,8 +33,8 @@ pub(super) fn validate_id(field: &str, id: &str) -> Result<()> {
     if id.is_empty() || (id.starts_with("sha256:") && is_digest(id)) {
         return Ok(());
     }
-    Err(Error::invalid(field, format!("{id:?} is no image's id"))
-        .hint("sha256: and 64 hexadecimal digits, as docker image inspect shows it"))
+    Err(Error::invalid(field, format!("{id:?} is not an image id"))
+        .hint("expected sha256: and 64 hexadecimal digits, as shown by docker image inspect"))
 }
 
 /// Whether the first component of an image's name is a registry,
@@ -75,7 +75,7 @@ fn fault(image: &str) -> Option<&'static str> {
         _ => name,
     };
     if path.len() == 64 && path.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return Some("64 hexadecimal digits are an id and not a name");
+        return Some("64 hexadecimal digits are an id, not a name");
     }
     if !path.split('/').all(is_component) {
         return Some("its name is malformed");

@@ -36,7 +36,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
                 return Err(Error::invalid(
                     field,
                     format!(
-                        "is {}; it can be from {least} to {REPLICAS_MAX}",
+                        "is {}; must be between {least} and {REPLICAS_MAX}",
                         number.unwrap_or_default()
                     ),
                 ));
@@ -50,14 +50,14 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
             "rollback"
         };
         return Err(Error::invalid(field, "Jobs may not have an update config")
-            .hint("an update of a job runs it anew, all at once"));
+            .hint("updating a job runs it again, all tasks at once"));
     }
     match &spec.schedule {
         Some(_) if !spec.is_job() => Err(Error::invalid(
             "schedule",
-            format!("is for jobs only, but mode is {}", spec.mode_word()),
+            format!("only applies to jobs, but mode is {}", spec.mode_word()),
         )
-        .hint("make it a replicated-job or a global-job, or leave the schedule out")),
+        .hint("use mode replicated-job or global-job, or omit the schedule")),
         Some(schedule) => validate_schedule("schedule", schedule),
         None => Ok(()),
     }
@@ -73,7 +73,7 @@ fn validate_schedule(field: &str, schedule: &Schedule) -> Result<()> {
         return Err(Error::invalid(
             format!("{field}.history_limit"),
             format!(
-                "is {}; at most {HISTORY_LIMIT_MAX} runs are kept",
+                "is {}; at most {HISTORY_LIMIT_MAX} runs can be kept",
                 schedule.history_limit.unwrap_or_default()
             ),
         ));
@@ -86,11 +86,12 @@ pub(in crate::state) fn timetable(field: &str, cron: &str, zone: &str) -> Result
     Timetable::parse(cron, zone).map_err(|unreadable| match unreadable {
         Unreadable::Cron(why) => Error::invalid(format!("{field}.cron"), format!("{cron:?} {why}"))
             .hint(
-                "five fields such as \"0 3 * * *\" (minute, hour, day, month, weekday), or @daily",
+                "use five fields such as \"0 3 * * *\" (minute, hour, day, month, weekday), or \
+                 @daily",
             ),
         Unreadable::Zone => Error::invalid(
             format!("{field}.timezone"),
-            format!("there is no time zone {zone:?}"),
+            format!("unknown time zone {zone:?}"),
         )
         .hint("use an IANA name such as Europe/Berlin, or leave it empty for UTC"),
     })

@@ -78,10 +78,10 @@ pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
         ));
     }
     let task = spec.task.as_ref().ok_or_else(|| {
-        Error::invalid("task", "is missing").hint("say at least which image to run")
+        Error::invalid("task", "is missing").hint("specify at least an image")
     })?;
     let container = task.container.as_ref().ok_or_else(|| {
-        Error::invalid("task.container", "is missing").hint("say at least which image to run")
+        Error::invalid("task.container", "is missing").hint("specify at least an image")
     })?;
     let mut warnings = Vec::new();
     container::validate("task.container", container, &mut warnings)?;

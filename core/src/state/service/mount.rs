@@ -62,16 +62,16 @@ fn one(at: &str, mount: &Mount) -> Result<()> {
     let Ok(kind) = MountType::try_from(mount.r#type) else {
         return Err(Error::invalid(
             format!("{at}.type"),
-            format!("{} is not a value it can have", mount.r#type),
+            format!("unsupported value {}", mount.r#type),
         )
-        .hint("it can be bind, volume, tmpfs"));
+        .hint("valid values: bind, volume, tmpfs"));
     };
     check::absolute_path(&target, &mount.target)?;
     placeholder::validate(&target, &mount.target)?;
     if check::clean_path(&mount.target) == "/" {
         return Err(Error::invalid(
             target,
-            "the container's / cannot be mounted over",
+            "cannot mount over the container's root directory",
         ));
     }
     check::text(&source, &mount.source)?;
@@ -80,7 +80,7 @@ fn one(at: &str, mount: &Mount) -> Result<()> {
         MountType::Bind => bind_source(&source, &mount.source)?,
         MountType::Volume => volume_source(&source, &mount.source)?,
         MountType::Tmpfs if !mount.source.is_empty() => {
-            return Err(Error::invalid(source, "a tmpfs has no source").hint("leave it out"));
+            return Err(Error::invalid(source, "a tmpfs mount cannot have a source").hint("omit the source"));
         }
         MountType::Tmpfs => {}
     }
@@ -116,8 +116,8 @@ fn volume_source(field: &str, source: &str) -> Result<()> {
     if fits {
         return Ok(());
     }
-    Err(Error::invalid(field, format!("{source:?} is not a volume name"))
-        .hint("volume names have letters, digits, _ . - and at least two characters; for a path use type=bind"))
+    Err(Error::invalid(field, format!("{source:?} is not a valid volume name"))
+        .hint("a volume name is two or more letters, digits, _ . or -; for a path use type=bind"))
 }
 
 /// Fails on options of another type of mount, which must be mistakes.
@@ -153,7 +153,7 @@ fn options(at: &str, kind: MountType, mount: &Mount) -> Result<()> {
         if let Some((name, _)) = fields.iter().find(|(_, set)| *set) {
             return Err(Error::invalid(
                 format!("{at}.{name}"),
-                format!("is for {article}, but {at}.type is another"),
+                format!("only applies to {article} mount, but {at}.type is different"),
             ));
         }
     }
@@ -161,9 +161,9 @@ fn options(at: &str, kind: MountType, mount: &Mount) -> Result<()> {
     if !CONSISTENCIES.contains(&consistency) {
         return Err(Error::invalid(
             format!("{at}.consistency"),
-            format!("{consistency:?} is not a value it can have"),
+            format!("unsupported value {consistency:?}"),
         )
-        .hint("it can be default, consistent, cached, delegated"));
+        .hint("valid values: default, consistent, cached, delegated"));
     }
     match kind {
         MountType::Bind => bind_options(at, mount),
@@ -176,9 +176,9 @@ fn bind_options(at: &str, mount: &Mount) -> Result<()> {
     if !PROPAGATIONS.contains(&mount.propagation.as_str()) {
         return Err(Error::invalid(
             format!("{at}.propagation"),
-            format!("{:?} is not a propagation", mount.propagation),
+            format!("unknown propagation mode {:?}", mount.propagation),
         )
-        .hint("it can be private, rprivate, shared, rshared, slave, rslave"));
+        .hint("valid values: private, rprivate, shared, rshared, slave, rslave"));
     }
     let (non, writable, force) = (
         ("non_recursive", mount.non_recursive),
@@ -190,7 +190,7 @@ fn bind_options(at: &str, mount: &Mount) -> Result<()> {
             return Err(check::pair(
                 &format!("{at}.{}", other.0),
                 &format!("{at}.{}", one.0),
-                "says otherwise what becomes of mounts below the source",
+                "sets a different mode for submounts",
             ));
         }
     }
@@ -199,7 +199,7 @@ fn bind_options(at: &str, mount: &Mount) -> Result<()> {
             return Err(check::pair(
                 &format!("{at}.{name}"),
                 &format!("{at}.read_only"),
-                "is about a mount that is read-only, which this is not",
+                "requires a read-only mount",
             ));
         }
     }
@@ -207,7 +207,7 @@ fn bind_options(at: &str, mount: &Mount) -> Result<()> {
         return Err(check::pair(
             &format!("{at}.read_only_force_recursive"),
             &format!("{at}.propagation"),
-            "goes with rprivate only",
+            "requires rprivate propagation",
         ));
     }
     Ok(())
@@ -219,14 +219,14 @@ fn volume_options(at: &str, mount: &Mount) -> Result<()> {
         Err(_) => {
             return Err(Error::invalid(
                 kind,
-                format!("{} is not a kind of volume", mount.volume_kind),
+                format!("unknown volume kind {}", mount.volume_kind),
             )
-            .hint("it can be single, per-node or shared"));
+            .hint("valid values: single, per-node, shared"));
         }
         Ok(VolumeKind::Single | VolumeKind::Shared) if !is_tracked(mount) => {
             return Err(Error::invalid(
                 kind,
-                "needs a volume whose name is the same for every task of a slot, on every node",
+                "requires a volume whose name is the same for every task in a slot, on every node",
             )
             .hint("give the volume a name without {{.Task.ID}}, {{.Task.Name}} or {{.Node}}"));
         }
@@ -255,15 +255,15 @@ fn volume_options(at: &str, mount: &Mount) -> Result<()> {
     if subpath.starts_with('/') || subpath.split('/').any(|part| part == "..") {
         return Err(Error::invalid(
             at_subpath,
-            format!("{subpath:?} is not a path below the volume"),
+            format!("{subpath:?} is not a path inside the volume"),
         )
-        .hint("write it without / in front and without .."));
+        .hint("use a relative path without .."));
     }
     if mount.source.is_empty() {
         return Err(check::pair(
             &at_subpath,
             &format!("{at}.source"),
-            "is a folder of a volume that is new for each task, and empty",
+            "requires a named volume, as an anonymous one starts empty for each task",
         ));
     }
     Ok(())
@@ -274,7 +274,7 @@ fn tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
         return Err(Error::invalid(
             format!("{at}.tmpfs_size_bytes"),
             format!(
-                "{} is not between 0 (half of the host's memory) and 1PiB",
+                "is {}; must be between 0 (half of the host's memory) and 1PiB",
                 mount.tmpfs_size_bytes
             ),
         ));
@@ -283,7 +283,7 @@ fn tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
         return Err(Error::invalid(
             format!("{at}.tmpfs_mode"),
             format!(
-                "{:o} has more than the permission bits 7777",
+                "{:o} has bits outside the permission mask 7777",
                 mount.tmpfs_mode
             ),
         ));
@@ -297,9 +297,9 @@ fn tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
         };
         if !known {
             return Err(
-                Error::invalid(field, format!("{option:?} is not an option of a tmpfs")).hint(
+                Error::invalid(field, format!("unknown tmpfs option {option:?}")).hint(
                     format!(
-                        "it can be {}, and with a number {}; size and mode have fields of their own",
+                        "valid values: {}, and with a number {}; size and mode are separate fields",
                         TMPFS_FLAGS.join(", "),
                         TMPFS_NUMBERS.join(", ")
                     ),

@@ -33,13 +33,13 @@ fn max_unavailable(spec: &ServiceSpec) -> Result<()> {
         ));
     }
     if let Some(mode) = other_mode(spec) {
-        let what = "says how the tasks of the service leave a node";
+        let what = "controls how the service's tasks leave a node";
         return Err(check::conflict(field, mode, what));
     }
     let order = spec.update.map_or(UpdateOrder::StopFirst, |u| u.order());
     if most == 0 && order == UpdateOrder::StopFirst {
         let what =
-            "is 0, and then no task may stop before its successor runs; it says which goes first";
+            "is 0, so no task may stop before its replacement runs; this sets the update order";
         return Err(check::conflict(field, "update.order", what)
             .hint("set update.order to start-first, or allow 1"));
     }
@@ -57,11 +57,11 @@ fn disconnect(spec: &ServiceSpec) -> Result<()> {
         return Err(check::conflict(
             "disconnect.replace_after_ns",
             "disconnect.never_replace",
-            "says when tasks of a silent node are replaced",
+            "controls when tasks on an unreachable node are replaced",
         ));
     }
     if let Some(mode) = other_mode(spec) {
-        let what = "says what becomes of a task whose node is silent";
+        let what = "controls what happens to tasks on an unreachable node";
         return Err(check::conflict("disconnect", mode, what));
     }
     Ok(())

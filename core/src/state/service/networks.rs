@@ -28,19 +28,19 @@ pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result
         let name = attachment.network.as_str();
         check::word(&format!("{at}.network"), name)?;
         if let Some(other) = seen.insert(name, at.clone()) {
-            return Err(check::conflict(&at, &other, "is the same network"));
+            return Err(check::conflict(&at, &other, "refers to this network"));
         }
         if matches!(name, "host" | "none") && attachments.len() > 1 {
             return Err(Error::invalid(
                 at,
-                format!("a task on the engine's network {name} can be on no other"),
+                format!("a task on the engine's network {name} cannot join any other network"),
             )
-            .hint("leave one of them out"));
+            .hint("remove one of them"));
         }
         if network::is_of_the_engine(name) && !attachment.aliases.is_empty() {
             return Err(Error::invalid(
                 format!("{at}.aliases"),
-                format!("there are no names on the engine's network {name}"),
+                format!("the engine's network {name} does not support aliases"),
             ));
         }
         if attachment.aliases.len() > ALIASES_MAX {
@@ -74,15 +74,15 @@ pub(super) fn ports(
         return Err(Error::invalid(
             "endpoint.ports",
             format!(
-                "tasks on the engine's network {} have no address that published ports lead to",
+                "tasks on the engine's network {} have no address to forward published ports to",
                 own.network
             ),
         )
-        .hint("leave the ports out: on the host's network tasks listen on the host's own"));
+        .hint("omit the ports: on the host network, tasks listen directly on the host's ports"));
     }
     if endpoint.is_some_and(|e| !e.ports.is_empty()) {
         warnings.push(format!(
-            "published ports do nothing for tasks on the engine's network {}",
+            "published ports have no effect for tasks on the engine's network {}",
             own.network
         ));
     }

@@ -31,7 +31,7 @@ pub(super) fn placement(
         return Err(Error::invalid(
             format!("{field}.constraints"),
             format!(
-                "has {}; at most {CONSTRAINTS_MAX} are allowed",
+                "has {} entries; at most {CONSTRAINTS_MAX} are allowed",
                 wanted.constraints.len()
             ),
         ));
@@ -54,7 +54,7 @@ pub(super) fn placement(
         return Err(Error::invalid(
             format!("{field}.priority"),
             format!(
-                "is {}; it lies between -{PRIORITY_MAX} and {PRIORITY_MAX}",
+                "is {}; must be between -{PRIORITY_MAX} and {PRIORITY_MAX}",
                 wanted.priority
             ),
         ));
@@ -73,7 +73,7 @@ fn at_most(field: &str, count: usize, most: usize) -> Result<()> {
     if count > most {
         return Err(Error::invalid(
             field,
-            format!("has {count}; at most {most} are allowed"),
+            format!("has {count} entries; at most {most} are allowed"),
         ));
     }
     Ok(())
@@ -88,11 +88,11 @@ fn preferences(field: &str, descriptors: &[String], warnings: &mut Vec<String>) 
         check::text(&at, descriptor)?;
         if !names_label(descriptor) && !is_node(descriptor) {
             warnings.push(format!(
-                "{at} does nothing: {descriptor:?} is no label of nodes; write node.labels.NAME \
-                 or engine.labels.NAME"
+                "{at} has no effect: {descriptor:?} is not a node label; use node.labels.NAME or \
+                 engine.labels.NAME"
             ));
         } else if descriptors.iter().take(i).any(|other| other == descriptor) {
-            warnings.push(format!("{at} does nothing: {descriptor} was named before"));
+            warnings.push(format!("{at} has no effect: {descriptor} is listed twice"));
         }
     }
     Ok(())
@@ -117,8 +117,8 @@ fn label(field: &str, text: &str) -> Result<()> {
         return Ok(());
     }
     Err(
-        Error::invalid(field, format!("{text:?} is no label of nodes"))
-            .hint("write node.labels.NAME or engine.labels.NAME"),
+        Error::invalid(field, format!("{text:?} is not a node label"))
+            .hint("use node.labels.NAME or engine.labels.NAME"),
     )
 }
 
@@ -139,12 +139,12 @@ fn affinities(field: &str, rules: &[Affinity]) -> Result<()> {
         if let Some((other, away)) = seen.insert(key, (i, rule.away)) {
             let other = format!("{field}[{other}]");
             return Err(if away == rule.away {
-                check::conflict(&at, &other, format!("says the same of {}", rule.service))
+                check::conflict(&at, &other, format!("sets this rule for {}", rule.service))
             } else {
                 check::conflict(
                     &at,
                     &other,
-                    format!("is about {} too, and says the opposite", rule.service),
+                    format!("contradicts another rule: it refers to {}", rule.service),
                 )
             });
         }
@@ -163,7 +163,7 @@ pub(super) fn generic(task: &TaskSpec) -> Result<()> {
         if !kinds.insert(&wanted.kind) {
             return Err(Error::invalid(
                 format!("{at}.kind"),
-                format!("{} was named before", wanted.kind),
+                format!("{} is listed twice", wanted.kind),
             ));
         }
         if !wanted.names.is_empty() {
@@ -176,7 +176,7 @@ pub(super) fn generic(task: &TaskSpec) -> Result<()> {
             return Err(Error::invalid(
                 format!("{at}.count"),
                 format!(
-                    "is {}; it lies between 1 and {GENERIC_COUNT_MAX}",
+                    "is {}; must be between 1 and {GENERIC_COUNT_MAX}",
                     wanted.count
                 ),
             ));
@@ -189,7 +189,7 @@ pub(super) fn generic(task: &TaskSpec) -> Result<()> {
         return Err(check::conflict(
             "task.gpus",
             field,
-            format!("asks for resources of the kind {GPU_KIND}"),
+            format!("requests resources of kind {GPU_KIND}"),
         ));
     }
     self::gpus("task.gpus", gpus)
@@ -203,14 +203,14 @@ fn names(field: &str, wanted: &GenericResource) -> Result<()> {
         let at = format!("{at}[{i}]");
         check::word(&at, name)?;
         if wanted.names.iter().take(i).any(|other| other == name) {
-            return Err(Error::invalid(at, format!("{name} was named before")));
+            return Err(Error::invalid(at, format!("{name} is listed twice")));
         }
     }
     Ok(())
 }
 
 fn gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
-    let hint = "write a number, all, or the ids: device=0,1";
+    let hint = "use a number, all, or device ids: device=0,1";
     if wanted.ids.is_empty() {
         if wanted.count == -1 || (1..=GPUS_MAX).contains(&wanted.count) {
             return Ok(());
@@ -218,7 +218,7 @@ fn gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
         return Err(Error::invalid(
             format!("{field}.count"),
             format!(
-                "is {}; it is -1 for all, or lies between 1 and {GPUS_MAX}",
+                "is {}; must be between 1 and {GPUS_MAX}, or -1 for all",
                 wanted.count
             ),
         )
@@ -228,7 +228,7 @@ fn gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
         return Err(check::conflict(
             &format!("{field}.count"),
             &format!("{field}.ids"),
-            "says which GPUs",
+            "selects the GPUs",
         ));
     }
     at_most(&format!("{field}.ids"), wanted.ids.len(), 64)?;
@@ -236,7 +236,7 @@ fn gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
         let at = format!("{field}.ids[{i}]");
         check::word(&at, id)?;
         if wanted.ids.iter().take(i).any(|other| other == id) {
-            return Err(Error::invalid(at, format!("{id} was named before")).hint(hint));
+            return Err(Error::invalid(at, format!("{id} is listed twice")).hint(hint));
         }
     }
     Ok(())
@@ -249,7 +249,7 @@ fn kind(field: &str, text: &str) -> Result<()> {
         return Ok(());
     }
     Err(
-        Error::invalid(field, format!("{text:?} is no kind of resource")).hint(format!(
+        Error::invalid(field, format!("{text:?} is not a valid resource kind")).hint(format!(
             "use letters, digits, -, _ and .; at most {} characters",
             check::NAME_LEN_MAX
         )),
@@ -282,7 +282,8 @@ fn contradictions(field: &str, constraints: &[String]) -> Result<()> {
             && *wanted != value
         {
             let what = format!(
-                "wants {key} to be {value:?}, which cannot also be {wanted:?}: it is constrained"
+                "requires {key} to be {value:?}, so it cannot also be {wanted:?}: it constrains \
+                 that key"
             );
             return Err(check::conflict(&at, other, what));
         }
@@ -361,10 +362,10 @@ mod tests {
         for other in ["node.labels.", "zone", "node.platform.os", ""] {
             let told = warnings(&["node.labels.zone", other]);
             assert_eq!(told.len(), 1, "{other}");
-            assert!(told[0].starts_with("p.spread_over[1] does nothing"));
+            assert!(told[0].starts_with("p.spread_over[1] has no effect"));
         }
         let twice = warnings(&["node.labels.a", "node.labels.a"]);
-        assert!(twice[0].ends_with("node.labels.a was named before"));
+        assert!(twice[0].ends_with("node.labels.a is listed twice"));
     }
 
     #[test]

@@ -44,8 +44,8 @@ pub fn log_driver(field: &str, driver: &LogDriver) -> Result<()> {
         if driver.options.is_empty() {
             return Ok(());
         }
-        return Err(Error::invalid(name, "is empty although there are options")
-            .hint("name the driver that the options are for"));
+        return Err(Error::invalid(name, "is required when log options are set")
+            .hint("specify the driver that the options are for"));
     }
     check::word(&name, &driver.name)?;
     check::labels(&format!("{field}.options"), &driver.options)
@@ -65,7 +65,7 @@ pub(super) fn resources(
             return Err(Error::invalid(
                 format!("{field}.limits.pids"),
                 format!(
-                    "{} is not between 0 (no limit) and {PIDS_MAX}, the kernel's own limit",
+                    "{} is not between 0 (no limit) and {PIDS_MAX}, the kernel's limit",
                     limits.pids
                 ),
             ));
@@ -90,7 +90,8 @@ pub(super) fn resources(
     ] {
         if limit != 0 && reserved > limit {
             warnings.push(format!(
-                "{field}.reservations.{name} is above {field}.limits.{name}: tasks reserve what they cannot use"
+                "{field}.reservations.{name} is above {field}.limits.{name}: tasks reserve more \
+                 than they can use"
             ));
         }
     }
@@ -111,7 +112,7 @@ fn swap(field: &str, limits: &ResourceLimits) -> Result<()> {
             return Err(check::pair(
                 &at,
                 &format!("{field}.memory_bytes"),
-                "is a limit beside that of the memory, which has none",
+                "requires a memory limit",
             ));
         }
     }
@@ -131,7 +132,7 @@ fn cpus(field: &str, value: i64) -> Result<()> {
     let at_least = if value > 0 && value < NANO_CPUS_MIN {
         "Must be at least 0.001"
     } else {
-        "Must lie between 0.001 and 1000000"
+        "Must be between 0.001 and 1000000"
     };
     Err(Error::invalid(
         field,
@@ -176,7 +177,7 @@ fn restart(field: &str, policy: &RestartPolicy) -> Result<()> {
         return Err(Error::invalid(
             format!("{field}.max_attempts"),
             format!(
-                "is {}; at most {RESTART_ATTEMPTS_MAX} are counted",
+                "is {}; at most {RESTART_ATTEMPTS_MAX} are allowed",
                 policy.max_attempts
             ),
         )

@@ -41,10 +41,10 @@ pub(super) fn rollback(field: &str, config: &UpdateConfig) -> Result<()> {
     if config.failure_action() == FailureAction::Rollback {
         return Err(Error::invalid(
             format!("{field}.failure_action"),
-            "a rollback that fails cannot be rolled back",
+            "a failed rollback cannot be rolled back",
         )
         .hint(format!(
-            "it can be {}, {}",
+            "valid values: {}, {}",
             FailureAction::Pause.word(),
             FailureAction::Continue.word()
         )));
@@ -56,9 +56,9 @@ pub(super) fn rollback(field: &str, config: &UpdateConfig) -> Result<()> {
         if set {
             return Err(Error::invalid(
                 format!("{field}.{name}"),
-                "a rollback has no canaries: it goes on by itself",
+                "a rollback cannot have canaries: it proceeds automatically",
             )
-            .hint(format!("leave it out, or set update.{name}")));
+            .hint(format!("omit it, or set update.{name}")));
         }
     }
     Ok(())
@@ -81,7 +81,7 @@ pub(super) fn restart_delays(field: &str, policy: &RestartPolicy) -> Result<()> 
                 span(delay)
             ),
         )
-        .hint("raise it or lower the delay; as long as the delay itself, the delay never grows"));
+        .hint("raise it or lower the delay; if the two are equal, the delay never grows"));
     }
     Ok(())
 }
@@ -128,7 +128,7 @@ fn warn_of_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<S
     let config = spec.update.unwrap_or_default();
     if let Some(monitor) = config.monitor_ns.filter(|ns| (1..needs).contains(ns)) {
         warnings.push(format!(
-            "update.monitor_ns is {}, but the health check needs {} to find a container unhealthy \
+            "update.monitor_ns is {}, but the health check takes {} to mark a container unhealthy \
              ({retries} probes, {} apart): an update may complete with tasks that are about to \
              fail; {}s is enough",
             span(monitor),
@@ -143,9 +143,9 @@ fn warn_of_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<S
     let start = health.start_period_ns.max(0).saturating_add(needs);
     if deadline > 0 && deadline < start {
         warnings.push(format!(
-            "update.progress_deadline_ns is {}, but a container may take {} until its health \
-             check has passed or failed (start period and {retries} probes): slow ones count as \
-             failures; {}s is enough",
+            "update.progress_deadline_ns is {}, but a container may take {} to pass or fail its \
+             health check (start period and {retries} probes): slow containers count as failures; \
+             {}s is enough",
             span(deadline),
             span(start),
             start / 1_000_000_000 + 1,
@@ -175,13 +175,13 @@ fn warn_of_order(
         let ports = fixed.join(", ");
         warnings.push(if spec.is_global() {
             format!(
-                "{name}.order is start-first, but no node has its host port {ports} twice: every \
-                 task of this global service is stopped before the new one starts"
+                "{name}.order is start-first, but a node cannot bind host port {ports} twice: \
+                 every task of this global service is stopped before the new one starts"
             )
         } else {
             format!(
-                "{name}.order is start-first, but each node has its host port {ports} only once: \
-                 where no other node is free, the old task is stopped before the new one starts"
+                "{name}.order is start-first, but a node cannot bind host port {ports} twice: if \
+                 no other node is free, the old task is stopped before the new one starts"
             )
         });
     }
@@ -191,8 +191,8 @@ fn warn_of_order(
         .map_or(0, |p| p.max_replicas);
     if most > 0 {
         warnings.push(format!(
-            "{name}.order is start-first, but a node takes at most {most} replicas \
-             (task.placement.max_replicas): where no node has room for one more, the old task is \
+            "{name}.order is start-first, but a node runs at most {most} replicas \
+             (task.placement.max_replicas): if no node has capacity for one more, the old task is \
              stopped before the new one starts"
         ));
     }

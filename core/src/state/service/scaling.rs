@@ -33,15 +33,15 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
         return Ok(());
     };
     if !matches!(spec.mode, Some(Mode::Replicated(_)) | None) {
-        let what = "changes the number of replicas";
+        let what = "determines the number of replicas";
         return Err(check::conflict("scaling", "mode", what)
-            .hint(format!("a {} service has none", spec.mode_word())));
+            .hint(format!("a {} service cannot be autoscaled", spec.mode_word())));
     }
     bounds(scaling)?;
     measures(scaling, spec)?;
     check::duration("scaling.window_ns", scaling.window_ns.unwrap_or(0))?;
     if scaling.window_ns.unwrap_or(0) > WINDOW_NS_MAX {
-        return Err(Error::invalid("scaling.window_ns", "is over a day"));
+        return Err(Error::invalid("scaling.window_ns", "must be at most one day"));
     }
     to_zero(scaling, spec)?;
     peaks(scaling)
@@ -54,7 +54,7 @@ fn to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     if idle_ns < IDLE_NS_MIN {
         return Err(Error::invalid(
             "scaling.idle_ns",
-            "is under 20 s, in which connections may not have been counted",
+            "must be at least 20 s, so that connections have time to be counted",
         ));
     }
     let timeout_ns = scaling.wake_timeout_ns;
@@ -62,7 +62,7 @@ fn to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     if timeout_ns == Some(0) || timeout_ns.unwrap_or(0) > WAKE_TIMEOUT_NS_MAX {
         return Err(Error::invalid(
             "scaling.wake_timeout_ns",
-            "is 0 or over ten minutes",
+            "must be above 0 and at most ten minutes",
         ));
     }
     if scaling.min > 0 {
@@ -77,10 +77,10 @@ fn to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     }
     Err(Error::invalid(
         "scaling.min",
-        "is 0, but no connection could start the first task: the service has neither a port that \
-         is published on every host nor a virtual address",
+        "is 0, but no connection could start the first task: the service has neither a port \
+         published on every host nor a virtual address",
     )
-    .hint("publish a port (endpoint.ports), use a network, or set 1"))
+    .hint("publish a port (endpoint.ports), attach a network, or set it to 1"))
 }
 
 /// Returns for how long new connections are held while no task is ready; `None`: they are refused.
@@ -100,7 +100,7 @@ fn bounds(scaling: &Scaling) -> Result<()> {
     }
     if scaling.max == 0 {
         return Err(
-            Error::invalid("scaling.max", "is missing").hint("set the highest number of replicas")
+            Error::invalid("scaling.max", "is missing").hint("set the maximum number of replicas")
         );
     }
     if scaling.max > REPLICAS_MAX {
@@ -145,7 +145,7 @@ fn measures(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     if scaling.memory_percent > 0 && memory_base(spec.task.as_ref()).is_none() {
         return Err(Error::invalid(
             "scaling.memory_percent",
-            "has no base: the tasks have neither a memory limit nor a reservation",
+            "requires a memory limit or reservation to measure against",
         )
         .hint(
             "set task.resources.limits.memory_bytes or task.resources.reservations.memory_bytes",
@@ -158,27 +158,28 @@ fn measures(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
             !host.is_empty() && !host.starts_with('/') && host.chars().all(|c| c.is_ascii_graphic())
         };
         if measure.url.contains('@') {
-            let what = "has a user: passwords do not belong into a URL that everybody can read";
+            let what = "must not contain credentials: the URL is visible to everyone";
             return Err(Error::invalid(field("url"), what)
-                .hint("use user=NAME and secret=SECRET, made by skep secret create"));
+                .hint("use user=NAME and secret=SECRET, after creating the secret with skep secret \
+                     create"));
         }
         if !host.iter().flatten().any(|host| is_plain(host)) || measure.url.contains(['?', '#']) {
             return Err(Error::invalid(
                 field("url"),
-                format!("{:?} is not the URL of a server", measure.url),
+                format!("{:?} is not a valid server URL", measure.url),
             )
-            .hint("write it as http://HOST:9090 or https://HOST"));
+            .hint("use http://HOST:9090 or https://HOST"));
         }
         if !measure.ca.is_empty() && measure.url.starts_with("http://") {
             return Err(check::conflict(
                 &field("ca"),
                 &field("url"),
-                "has certificates of an https server",
+                "determines whether https is used",
             ));
         }
         if !measure.user.is_empty() && measure.secret.is_empty() {
             return Err(Error::invalid(field("user"), "has no password")
-                .hint("name a secret that holds it: secret=NAME"));
+                .hint("specify a secret that contains it: secret=NAME"));
         }
         for (name, text) in [
             ("ca", &measure.ca),
@@ -196,7 +197,7 @@ fn measures(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
         if !(measure.per_task.is_finite() && measure.per_task > 0.0) {
             return Err(Error::invalid(
                 field("per_task"),
-                format!("{} is not a number above 0", measure.per_task),
+                format!("{} is not a positive number", measure.per_task),
             ));
         }
     }
@@ -207,7 +208,7 @@ fn measures(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     if !measured && scaling.peaks.is_empty() && scaling.min > 0 {
         return Err(Error::invalid(
             "scaling",
-            "has no measure, so that the number of replicas would never change",
+            "has no metric, so the number of replicas would never change",
         )
         .hint("set a target, such as 70% for scaling.cpu_percent"));
     }
@@ -219,7 +220,7 @@ fn peaks(scaling: &Scaling) -> Result<()> {
         return Err(Error::invalid(
             "scaling.peaks",
             format!(
-                "are {}; at most {PEAKS_MAX} are allowed",
+                "has {} entries; at most {PEAKS_MAX} are allowed",
                 scaling.peaks.len()
             ),
         ));

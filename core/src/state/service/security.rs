@@ -134,7 +134,7 @@ fn contradictions(field: &str, spec: &ContainerSpec) -> Result<()> {
             return Err(check::pair(
                 &format!("{field}.{name}"),
                 &format!("{field}.privileged"),
-                "confines a container that nothing confines",
+                "cannot restrict a privileged container",
             ));
         }
     }
@@ -146,13 +146,13 @@ fn isolation(field: &str, isolation: &str) -> Result<()> {
         "" | "default" => Ok(()),
         "process" | "hyperv" => Err(Error::new(
             Code::Unsupported,
-            format!("isolation {isolation:?} is for containers on Windows"),
+            format!("isolation {isolation:?} is only supported for Windows containers"),
         )
         .at(field)
-        .hint("leave it out, or default: nodes run Linux")),
+        .hint("omit it or use default: nodes run Linux")),
         _ => Err(
-            Error::invalid(field, format!("{isolation:?} is not an isolation"))
-                .hint("leave it out, or default"),
+            Error::invalid(field, format!("unknown isolation mode {isolation:?}"))
+                .hint("omit it or use default"),
         ),
     }
 }
@@ -169,7 +169,7 @@ fn capabilities(field: &str, spec: &ContainerSpec) -> Result<()> {
                     .is_some_and(|n| CAPABILITIES.contains(&n));
             if !known {
                 return Err(Error::invalid(at, format!("{name:?} is not a capability"))
-                    .hint(format!("it can be ALL, {}", CAPABILITIES.join(", "))));
+                    .hint(format!("valid values: ALL, {}", CAPABILITIES.join(", "))));
             }
             if list == "cap_add" {
                 added.insert(full, at);
@@ -196,8 +196,8 @@ fn sysctls(
                     .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'/'))
         };
         if !key.contains('.') || !key.split('.').all(part) {
-            return Err(Error::invalid(at, "is not a kernel setting")
-                .hint("write a name such as net.core.somaxconn"));
+            return Err(Error::invalid(at, "is not a valid sysctl name")
+                .hint("use a name such as net.core.somaxconn"));
         }
         if key == "kernel.hostname" {
             return Err(Error::invalid(at, "is set by the container's hostname")
@@ -207,7 +207,8 @@ fn sysctls(
             || NAMESPACED_EXACTLY.contains(&key.as_str());
         if !own {
             warnings.push(format!(
-                "{at}: containers have no such setting of their own, most engines refuse to start one with it"
+                "{at}: this sysctl is not namespaced, so most engines refuse to start a container \
+                 with it"
             ));
         }
     }
@@ -221,15 +222,15 @@ fn ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
         if !ULIMITS.contains(&ulimit.name.as_str()) {
             return Err(Error::invalid(
                 format!("{at}.name"),
-                format!("{:?} is not a limit", ulimit.name),
+                format!("unknown ulimit {:?}", ulimit.name),
             )
-            .hint(format!("it can be {}", ULIMITS.join(", "))));
+            .hint(format!("valid values: {}", ULIMITS.join(", "))));
         }
         for (name, value) in [("soft", ulimit.soft), ("hard", ulimit.hard)] {
             if value < -1 {
                 return Err(Error::invalid(
                     format!("{at}.{name}"),
-                    "is -1 (no limit) or more",
+                    "must be -1 (no limit) or greater",
                 ));
             }
         }
@@ -255,7 +256,7 @@ fn devices(field: &str, devices: &[Device]) -> Result<()> {
     if devices.len() > DEVICES_MAX {
         return Err(Error::invalid(
             field,
-            format!("has {}; at most {DEVICES_MAX} are allowed", devices.len()),
+            format!("has {} entries; at most {DEVICES_MAX} are allowed", devices.len()),
         ));
     }
     let mut targets: BTreeMap<String, String> = BTreeMap::new();
@@ -269,7 +270,7 @@ fn devices(field: &str, devices: &[Device]) -> Result<()> {
                 if !value.is_empty() {
                     return Err(Error::invalid(
                         format!("{at}.{name}"),
-                        format!("is for a path, but {at}.source is a CDI name"),
+                        format!("only applies to a device path, but {at}.source is a CDI name"),
                     ));
                 }
             }
@@ -291,7 +292,7 @@ fn device_path(at: &str, device: &Device) -> Result<String> {
     if !device.source.starts_with('/') {
         return Err(
             Error::invalid(source, format!("{:?} is not a device", device.source))
-                .hint("write a path such as /dev/ttyUSB0, or a CDI name such as vendor.com/gpu=0"),
+                .hint("use a path such as /dev/ttyUSB0, or a CDI name such as vendor.com/gpu=0"),
         );
     }
     check::absolute_path(&source, &device.source)?;
@@ -306,7 +307,7 @@ fn device_path(at: &str, device: &Device) -> Result<String> {
         return Err(Error::invalid(
             format!("{at}.permissions"),
             format!(
-                "{:?} is not made of r, w and m, each once",
+                "{:?} must consist of r, w and m, each at most once",
                 device.permissions
             ),
         ));
@@ -342,8 +343,8 @@ fn confinement(field: &str, privileges: &Privileges) -> Result<()> {
         let at = format!("{field}.seccomp.mode");
         let Ok(mode) = seccomp::Mode::try_from(wanted.mode) else {
             return Err(
-                Error::invalid(at, format!("{} is not a value it can have", wanted.mode))
-                    .hint("it can be default, unconfined, custom"),
+                Error::invalid(at, format!("unsupported value {}", wanted.mode))
+                    .hint("valid values: default, unconfined, custom"),
             );
         };
         profile(field, mode, &wanted.profile)?;
@@ -353,9 +354,9 @@ fn confinement(field: &str, privileges: &Privileges) -> Result<()> {
     {
         return Err(Error::invalid(
             format!("{field}.apparmor.mode"),
-            format!("{} is not a value it can have", wanted.mode),
+            format!("unsupported value {}", wanted.mode),
         )
-        .hint("it can be default, disabled"));
+        .hint("valid values: default, disabled"));
     }
     let Some(label) = &privileges.selinux else {
         return Ok(());
@@ -375,7 +376,7 @@ fn confinement(field: &str, privileges: &Privileges) -> Result<()> {
             return Err(check::pair(
                 &at,
                 &format!("{field}.selinux.disable"),
-                "labels a container without labels",
+                "cannot be set when labelling is disabled",
             ));
         }
     }
@@ -391,7 +392,7 @@ fn profile(field: &str, mode: seccomp::Mode, profile: &[u8]) -> Result<()> {
         return Err(check::pair(
             &at,
             &format!("{field}.seccomp.mode"),
-            "is for mode custom, which is another",
+            "requires mode custom",
         ));
     }
     if profile.len() > SECCOMP_BYTES_MAX {
@@ -409,5 +410,5 @@ fn profile(field: &str, mode: seccomp::Mode, profile: &[u8]) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(at, "is not a JSON object")
-        .hint("send what a file for docker run --security-opt seccomp=FILE holds"))
+        .hint("use the contents of a file for docker run --security-opt seccomp=FILE"))
 }

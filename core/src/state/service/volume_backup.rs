@@ -44,14 +44,14 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
         let Some(mount) = mounts.get(volume).filter(|_| !volume.is_empty()) else {
             return Err(Error::invalid(
                 at,
-                format!("{volume:?} is no volume that the service mounts"),
+                format!("the service does not mount a volume named {volume:?}"),
             )
-            .hint("name it as task.container.mounts.source does"));
+            .hint("use the name from task.container.mounts.source"));
         };
         if is_ephemeral(mount) || !is_constant(&mount.source) {
             return Err(Error::invalid(
                 at,
-                format!("{volume} is another volume for each task, so there is nothing to keep"),
+                format!("{volume} is a different volume for each task, so there is nothing to back up"),
             )
             .hint("name it by slot, as in data-{{.Task.Slot}}"));
         }
@@ -64,7 +64,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
         if let Some(keep) = backup.keep.filter(|keep| !(1..=KEEP_MAX).contains(keep)) {
             return Err(Error::invalid(
                 format!("{field}.keep"),
-                format!("is {keep}; it can be from 1 to {KEEP_MAX}"),
+                format!("must be between 1 and {KEEP_MAX}, got {keep}"),
             ));
         }
         check::text(&format!("{field}.before"), &backup.before)?;

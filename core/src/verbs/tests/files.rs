@@ -332,7 +332,7 @@ fn what_an_update_may_go_back_to_is_kept_until_it_is_through() {
         };
         assert!(refused, "{state:?}: {error}");
         assert_eq!(error.code(), Code::Precondition);
-        assert!(error.message.contains("should the update"), "{error}");
+        assert!(error.message.contains("needed to roll back"), "{error}");
         assert!(error.hint.contains("skep service ps web"), "{}", error.hint);
     }
 }

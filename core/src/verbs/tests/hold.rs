@@ -46,7 +46,7 @@ fn a_slot_has_one_holder_who_has_to_renew_in_time() {
         swarm
             .err(hold("a", 30, true))
             .message
-            .contains("runs again")
+            .contains("running again")
     );
     swarm.ok(hold("a", 30, false));
     let since = swarm.service("web").holds[0].since_ns;
@@ -54,7 +54,7 @@ fn a_slot_has_one_holder_who_has_to_renew_in_time() {
         swarm
             .err(hold("b", 30, false))
             .message
-            .contains("somebody else")
+            .contains("another client")
     );
     swarm.ok(hold("a", 30, true));
     assert_eq!(swarm.service("web").holds[0].since_ns, since);
@@ -63,7 +63,7 @@ fn a_slot_has_one_holder_who_has_to_renew_in_time() {
         swarm
             .err(hold("a", 30, true))
             .message
-            .contains("runs again")
+            .contains("running again")
     );
     swarm.ok(hold("b", 30, false));
     swarm.ok(hold("b", 0, false));
@@ -73,9 +73,9 @@ fn a_slot_has_one_holder_who_has_to_renew_in_time() {
 #[test]
 fn a_slot_moves_only_while_it_is_held_and_empty() {
     let mut swarm = swarm();
-    assert!(swarm.err(moved("a")).message.contains("runs again"));
+    assert!(swarm.err(moved("a")).message.contains("running again"));
     swarm.ok(hold("a", 30, false));
-    assert!(swarm.err(moved("b")).message.contains("somebody else"));
-    assert!(swarm.err(moved("a")).message.contains("may still run"));
+    assert!(swarm.err(moved("b")).message.contains("another client"));
+    assert!(swarm.err(moved("a")).message.contains("may still be running"));
     assert_eq!(swarm.service("web").homes, []);
 }

@@ -142,7 +142,7 @@ fn runs_asked_for_by_hand_keep_the_concurrency_policy() {
     let error = swarm.err(run("mail"));
     assert_eq!(error.code(), Code::Precondition);
     assert!(
-        error.message.contains("run 1 of mail still goes on"),
+        error.message.contains("run 1 of mail is still in progress"),
         "{error}"
     );
     end_runs(&mut swarm, "mail");

@@ -259,14 +259,14 @@ fn a_chosen_address_is_of_the_network_and_nobody_elses() {
         (
             "10.8.0.4",
             &[][..],
-            "10.8.0.4 is not of network back, which has 10.9.0.0/24",
+            "10.8.0.4 is not a usable address on network back (10.9.0.0/24)",
         ),
-        ("10.9.0.255", &[], "is not of network back"),
+        ("10.9.0.255", &[], "is not a usable address on network back"),
         ("10.9.0.1", &[], "is the gateway of network back"),
         ("10.9.0.9", &[], "is reserved on network back for printer"),
-        ("10.9.0.130", &[], "keeps for containers that are no tasks"),
-        ("10.9.0.4", &[], "is chosen for service db"),
-        ("", &["10.9.0.6"], "is chosen for service db"),
+        ("10.9.0.130", &[], "reserves for standalone containers"),
+        ("10.9.0.4", &[], "is a static address of service db"),
+        ("", &["10.9.0.6"], "is a static address of service db"),
     ] {
         let error = swarm.err(at("web", vip, addrs));
         assert!(error.message.contains(why), "{error}");

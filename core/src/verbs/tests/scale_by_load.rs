@@ -224,5 +224,5 @@ fn a_prometheus_server_is_told_who_asks_by_a_secret_that_exists() {
         kind: Kind::Secret.into(),
         reference: "password".to_owned(),
     }));
-    assert!(error.message.contains("scaling of web"), "{error}");
+    assert!(error.message.contains("autoscaling web"), "{error}");
 }

@@ -183,7 +183,7 @@ fn what_has_no_update_cannot_be_steered() {
         Action::Abort,
     ] {
         let error = steer(&mut swarm, action).unwrap_err();
-        assert!(error.message.contains("no update under way"), "{error}");
+        assert!(error.message.contains("no update in progress"), "{error}");
     }
     assert!(
         swarm

@@ -82,7 +82,7 @@ impl Fields {
                 None => {
                     let all: Vec<&str> = WORDS.iter().map(|(w, _)| *w).collect();
                     Err(format!(
-                        "@{word} is no word for a schedule; there are {}",
+                        "unknown schedule @{word}; expected one of {}",
                         all.join(", ")
                     ))
                 }
@@ -95,8 +95,8 @@ impl Fields {
         };
         let [minute, hour, day, month, weekday] = rest else {
             return Err(format!(
-                "has {} fields; it takes five (minute, hour, day of the month, month, day of the week), \
-                 or six with the second in front",
+                "has {} fields; expected five (minute, hour, day of the month, month, day of the \
+                 week), or six with seconds first",
                 parts.len()
             ));
         };
@@ -183,7 +183,7 @@ fn set(kind: &Kind, text: &str) -> Result<Set, String> {
                     .filter(|n| *n > 0 && *n <= kind.most)
                     .ok_or_else(|| {
                         format!(
-                            "{}: {step:?} is no step; it is from 1 to {}",
+                            "{}: invalid step {step:?}; must be between 1 and {}",
                             kind.name, kind.most
                         )
                     })?;
@@ -200,7 +200,7 @@ fn set(kind: &Kind, text: &str) -> Result<Set, String> {
             }
         };
         if first > last {
-            return Err(format!("{}: {range} goes backwards", kind.name));
+            return Err(format!("{}: range {range} ends before it starts", kind.name));
         }
         for number in (first..=last).step_by(step.unwrap_or(1) as usize) {
             bits |= 1 << number;
@@ -223,7 +223,7 @@ fn value(kind: &Kind, text: &str) -> Result<u32, String> {
         .filter(|n| (kind.least..=kind.most).contains(n))
         .ok_or_else(|| {
             format!(
-                "{}: {text:?} is not from {} to {}",
+                "{}: {text:?} is not between {} and {}",
                 kind.name, kind.least, kind.most
             )
         })

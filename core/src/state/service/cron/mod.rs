@@ -61,7 +61,7 @@ impl Timetable {
         let timetable = Self { expressions, zone };
         let never = |fields: &Fields| timetable.next_by(fields, 0).is_none();
         if timetable.expressions.iter().any(never) {
-            return Err(Unreadable::Cron("names a day that never comes".to_owned()));
+            return Err(Unreadable::Cron("never matches any date".to_owned()));
         }
         Ok(timetable)
     }

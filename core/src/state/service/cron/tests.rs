@@ -151,12 +151,12 @@ fn what_cannot_be_read_says_why() {
         other => panic!("{cron}: {other:?}"),
     };
     assert!(why("* * *").contains("has 3 fields"));
-    assert!(why("61 * * * *").contains("minute: \"61\" is not from 0 to 59"));
+    assert!(why("61 * * * *").contains("minute: \"61\" is not between 0 and 59"));
     assert!(why("* * 0 * *").contains("day of the month"));
-    assert!(why("*/0 * * * *").contains("no step"));
-    assert!(why("* 5-3 * * *").contains("backwards"));
+    assert!(why("*/0 * * * *").contains("invalid step"));
+    assert!(why("* 5-3 * * *").contains("ends before it starts"));
     assert!(why("@often").contains("@daily"));
-    assert!(why("0 0 30 2 *").contains("never comes"));
+    assert!(why("0 0 30 2 *").contains("never matches"));
     assert!(why("0 0 L * *").contains("\"L\""));
     assert_eq!(
         Timetable::parse("@daily", "Nowhere/Land").err(),
