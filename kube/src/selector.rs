@@ -20,8 +20,8 @@ fn check_length(selector: &str) -> Result<(), String> {
     match selector.split(',').count() {
         0..=PARTS_MAX => Ok(()),
         parts => Err(format!(
-            "the selector has {parts} conditions and values, and at most {PARTS_MAX} are allowed: \
-             select in several requests"
+            "the selector has {parts} conditions and values; at most {PARTS_MAX} are allowed, so \
+             split it across several requests"
         )),
     }
 }

@@ -57,7 +57,7 @@ impl Reader {
                     let mut whole = match (self.begun.take(), code) {
                         (Some(begun), 0) => begun,
                         (None, 1 | 2) => Vec::new(),
-                        _ => return Err(Malformed("a frame continues no message")),
+                        _ => return Err(Malformed("unexpected or missing continuation frame")),
                     };
                     whole.extend_from_slice(&payload);
                     if whole.len() > MESSAGE_BYTES_MAX {
@@ -68,7 +68,7 @@ impl Reader {
                     }
                     self.begun = Some(whole);
                 }
-                _ => return Err(Malformed("the frame has an unknown type")),
+                _ => return Err(Malformed("unknown frame type")),
             }
         }
         Ok(None)
@@ -218,8 +218,8 @@ mod tests {
             reader.message().unwrap_err().0
         };
         assert!(refused(&[0x82, 1, 0]).contains("masked"));
-        assert!(refused(&masked(0x80, b"x")).contains("continues"));
-        assert!(refused(&masked(0x83, b"x")).contains("unknown type"));
+        assert!(refused(&masked(0x80, b"x")).contains("continuation frame"));
+        assert!(refused(&masked(0x83, b"x")).contains("unknown frame type"));
         assert!(refused(&[0x82, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0]).contains("too long"));
     }
 

@@ -96,7 +96,7 @@ const UNSUPPORTED_KEYS: &[LeftOut] = &[
     silent("Containers", "*"),
     silent("Peers", "*"),
     silent("Services", "*"),
-    told("PluginSpec", "plugins are installed on each engine"),
+    told("PluginSpec", "plugins must be installed on each engine"),
 ];
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -245,7 +245,7 @@ impl Plan {
             Err(error) => return self.refused.push(error),
         };
         if !["", "active"].contains(&spec.availability.as_str()) {
-            let text = format!("is on {} there, and as it was here", spec.availability);
+            let text = format!("has availability {} in the Docker Swarm; its availability here is unchanged", spec.availability);
             self.remarks.say(&who, text);
         }
         if spec.labels.is_empty() {
@@ -259,7 +259,7 @@ impl Plan {
                 .map(|(k, v)| format!("{k}={v}"))
                 .collect();
             let text = format!(
-                "is not in this swarm: import again once it is, for its labels {}",
+                "has not joined this swarm; import again after it joins to copy its labels {}",
                 labels.join(", ")
             );
             return self.remarks.say(&who, text);
@@ -272,7 +272,7 @@ impl Plan {
                 }
                 Some(other) if *other == value => self.present.push(format!("{who} {key}={value}")),
                 Some(other) => {
-                    let text = format!("keeps its label {key}={other}, it was {value} there");
+                    let text = format!("keeps its label {key}={other}; the value in the Docker Swarm is {value}");
                     self.remarks.say(&who, text);
                 }
             }
@@ -296,7 +296,8 @@ impl Plan {
         let mut subnets = Vec::new();
         for pool in network.ipam.config {
             if is_of_pool(&pool.subnet) {
-                let text = "gets a subnet of this swarm's, as it had one of that swarm's";
+                let text = "gets a subnet from this swarm's pool, because its old one came from the \
+                     Docker Swarm's pool";
                 self.remarks.say(&who, text);
                 continue;
             }

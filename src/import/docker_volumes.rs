@@ -29,7 +29,7 @@ pub fn check_start(service: &Service) -> Result<()> {
         "service {name} would start without its data: the import could not adopt {volumes}"
     ))
     .hint(format!(
-        "repeat skep import, which says why; to start it anyway: skep service update --label-rm \
+        "run skep import again to see why; to start it anyway: skep service update --label-rm \
          {MISSING_LABEL} {name}"
     )))
 }
@@ -95,8 +95,8 @@ pub fn locate(
             Ok(node) => match current.get(name) {
                 Some((id, _)) if *id == node.id() => Step::Known,
                 Some((_, other)) => Step::Obstacle(format!(
-                    "its volume {name} is on {host}, but this swarm uses the one on {other}; skep \
-                     volume recover --from {host} {name} changes that",
+                    "its volume {name} is on {host}, but this swarm uses the one on {other}; to \
+                     switch, run skep volume recover --from {host} {name}",
                     host = node.hostname()
                 )),
                 None => {
@@ -220,8 +220,8 @@ fn node_of<'a>(
     let host = text(old, "/Description/Hostname");
     if has_placeholder(used.mount, &[".Service.ID"]) {
         return Err(format!(
-            "its volume {name} on {host} is named after the service's id, which changes; put the \
-             name itself in the mount"
+            "its volume {name} on {host} is named after the service id, which will change; use \
+             the literal name in the mount"
         ));
     }
     let (slot, replicas) = (slot(used.task), used.spec.replicas());
@@ -230,7 +230,8 @@ fn node_of<'a>(
         && (1..slot).contains(&replicas)
     {
         return Err(format!(
-            "its volume {name} on {host} belongs to slot {slot}, but here its slots are 1 to {replicas}"
+            "its volume {name} on {host} belongs to slot {slot}, but the service only has slots 1 \
+             to {replicas} here"
         ));
     }
     same_host(old, nodes).ok_or_else(|| {

@@ -300,7 +300,7 @@ impl<'de> MapAccess<'de> for Entries<'_> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
         let Some((key, value)) = self.next.take() else {
-            return Err(serde::de::Error::custom("a value comes before its key"));
+            return Err(serde::de::Error::custom("a value was requested before its key"));
         };
         let place = self.place.below(Step::Key(key.clone()));
         Placed { value, place }.read(seed)

@@ -56,8 +56,8 @@ pub fn import(system: System, text: &str) -> Result<Imported> {
         System::Marathon => marathon::import(text),
     }?;
     if imported.file.services.is_empty() {
-        return Err(Error::invalid("FILE", "there is nothing in it that runs")
-            .hint("skep import --help says what is understood"));
+        return Err(Error::invalid("FILE", "no workloads found")
+            .hint("see skep import --help for the supported input"));
     }
     Ok(imported)
 }

@@ -5,7 +5,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use super::file::Text;
 
 /// Remark on a health check by HTTPS.
-pub const OF_HTTPS: &str = "its health check by HTTPS only opens a connection, without a request";
+pub const OF_HTTPS: &str = "its HTTPS health check only opens a connection and sends no request";
 
 /// Characters that a request's path cannot contain as they are.
 const NOT_IN_PATHS: &AsciiSet = &CONTROLS.add(b' ');

@@ -92,15 +92,15 @@ pub(super) fn list(call: &Call, mut body: Vec<u8>, mut room: Share) -> Outcome {
     }
     if body.len() > room.most() {
         let message = format!(
-            "this list has {} bytes, and one client may have {} on their way: ask for it in pages \
-             (limit), or compressed (Accept-Encoding: gzip)",
+            "the list is {} bytes, but a client may have at most {} in flight: request it in \
+             pages (limit) or compressed (Accept-Encoding: gzip)",
             body.len(),
             room.most()
         );
         return Err(Failure::new(406, "NotAcceptable", message));
     }
     if !room.resize(body.len()) {
-        let why = "there is no room for this list beside those that clients have not read yet";
+        let why = "the response buffer is full of lists that clients have not read yet";
         return Err(busy(why));
     }
     *answer.body_mut() = Long(held(body.into(), room)).boxed_unsync();
@@ -149,7 +149,7 @@ pub(super) fn refusal(failure: &Failure) -> Answer {
 pub(super) fn warn(mut answer: Answer, warnings: &[String]) -> Answer {
     let others = warnings.len().saturating_sub(WARNINGS_MAX);
     let others = (others > 0)
-        .then(|| format!("{others} more differences: skep import kube FILE tells of all of them"));
+        .then(|| format!("{others} more differences: run skep import kube FILE to see them all"));
     for warning in warnings.iter().take(WARNINGS_MAX).chain(&others) {
         let mut end = warning.len().min(WARNING_BYTES_MAX);
         while !warning.is_char_boundary(end) {
@@ -203,7 +203,7 @@ pub(super) fn general(error: &Error) -> Failure {
         Code::NotManager => Failure::new(
             503,
             "ServiceUnavailable",
-            "this host is not a manager of a swarm: ask a manager, or run skep swarm init",
+            "this host is not a swarm manager: connect to a manager, or run skep swarm init",
         ),
         Code::Internal => Failure::new(500, "InternalError", said),
         _ => Failure::new(422, "Invalid", said),

@@ -162,7 +162,7 @@ pub(super) fn convert(
     let stack = stack::convert(space, &loaded, &sheet)?;
     let mut wanted = stack.services.into_iter();
     let (Some(wanted), None) = (wanted.next(), wanted.next()) else {
-        return Err(Error::internal("a workload is not one service"));
+        return Err(Error::internal("the workload did not convert to exactly one service"));
     };
     let mut made = ConvertedWorkload {
         spec: wanted.spec,

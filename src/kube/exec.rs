@@ -50,7 +50,7 @@ pub(super) async fn open(
 ) -> Outcome {
     let switched = upgrade::switch(call.headers(), PROTOCOLS);
     let (Some(upgrade), Some((carrier, answer))) = (upgrade, switched) else {
-        let message = "exec and attach need a WebSocket or SPDY/3.1, with v4.channel.k8s.io";
+        let message = "exec and attach require WebSocket or SPDY/3.1, with v4.channel.k8s.io";
         return Err(Failure::bad(message));
     };
     let state = router.state_of_pod(place).await?;
@@ -98,7 +98,7 @@ pub(super) async fn open(
             send(&to, &socket::close()).await
         };
         if let Err(error) = talk.await {
-            tracing::debug!(%error, "a client's stream into a container broke");
+            tracing::debug!(%error, "exec or attach stream failed");
         }
     });
     Ok(answer)
@@ -126,7 +126,7 @@ fn ended(code: Result<i32>) -> Value {
 }
 
 async fn send(to: &Mutex<impl AsyncWrite + Unpin>, frame: &[u8]) -> Result<()> {
-    let broke = |e: std::io::Error| Error::unavailable(format!("the client is gone: {e}"));
+    let broke = |e: std::io::Error| Error::unavailable(format!("the client disconnected: {e}"));
     let mut to = to.lock().await;
     to.write_all(frame).await.map_err(broke)?;
     to.flush().await.map_err(broke)
@@ -173,7 +173,7 @@ async fn input(
         let read = match from.read(&mut buffer).await {
             Ok(0) => return Error::unavailable("the client closed its connection"),
             Ok(read) => read,
-            Err(error) => return Error::unavailable(format!("the client is gone: {error}")),
+            Err(error) => return Error::unavailable(format!("the client disconnected: {error}")),
         };
         reader.feed(buffer.get(..read).unwrap_or_default());
         loop {

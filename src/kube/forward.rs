@@ -39,7 +39,7 @@ pub(super) async fn open(
 ) -> Outcome {
     let switched = upgrade::switch(call.headers(), PROTOCOLS);
     let (Some(upgrade), Some((carrier, answer))) = (upgrade, switched) else {
-        let message = "port-forward needs SPDY/3.1, or a WebSocket that carries it";
+        let message = "port-forward requires SPDY/3.1, directly or over a WebSocket";
         return Err(Failure::bad(message));
     };
     let state = router.state_of_pod(place).await?;
@@ -58,7 +58,7 @@ pub(super) async fn open(
             Err(error) => Err(Error::unavailable(error.to_string())),
         };
         if let Err(error) = served {
-            tracing::debug!(%error, "a client's port-forward broke");
+            tracing::debug!(%error, "port-forward session failed");
         }
     });
     Ok(answer)
@@ -101,7 +101,7 @@ async fn forward(client: Arc<Client>, task: String, mut data: Stream, errors: St
         data.to.end().await
     };
     if let Err(error) = told.await {
-        tracing::debug!(%error, "the client of a forwarded connection is gone");
+        tracing::debug!(%error, "port-forward client disconnected");
     }
 }
 
@@ -109,7 +109,7 @@ async fn forward(client: Arc<Client>, task: String, mut data: Stream, errors: St
 async fn join(client: &Client, task: &str, data: &mut Stream) -> Result<()> {
     let text = data.opened.header("port");
     let port = text.parse::<u16>().ok().filter(|port| *port > 0);
-    let port = port.ok_or_else(|| Error::invalid("port", format!("{text:?} is no port")))?;
+    let port = port.ok_or_else(|| Error::invalid("port", format!("{text:?} is not a valid port")))?;
     let what = What::Port(ReachPort {
         number: port.into(),
     });

@@ -322,7 +322,7 @@ pub(super) async fn save(client: &Client, record: &Record, before: Option<&Kept>
     let mut done = client.write(verb).await?;
     let meta = done.object.as_mut().and_then(|object| object.meta_mut());
     meta.cloned()
-        .ok_or_else(|| Error::internal("the manager sent no object"))
+        .ok_or_else(|| Error::internal("the manager's response contains no object"))
 }
 
 /// Removes an object's config.

@@ -73,7 +73,7 @@ pub(super) async fn of_pod(router: &Router, call: &Call, place: &ResourcePath) -
                 Ok(Some(response)) => printer.print(response),
                 Ok(None) => return None,
                 Err(status) => {
-                    let text = format!("the log broke off: {}\n", skep_proto::Error::from(status));
+                    let text = format!("the log stream was interrupted: {}\n", skep_proto::Error::from(status));
                     return Some((text.into(), None));
                 }
             };
@@ -106,7 +106,7 @@ fn since(call: &Call) -> Result<i64, Failure> {
         text => match text.parse::<jiff::Timestamp>() {
             Ok(time) => Ok(i64::try_from(time.as_nanosecond()).unwrap_or_default()),
             Err(_) => Err(Failure::bad(format!(
-                "sinceTime: {text:?} is no time of RFC 3339"
+                "sinceTime: {text:?} is not an RFC 3339 timestamp"
             ))),
         },
     }
@@ -133,7 +133,7 @@ impl Printer {
             }
             Some(Item::Gap(gap)) => {
                 let text = format!(
-                    "lines of node {} are missing: {}\n",
+                    "log lines from node {} are missing: {}\n",
                     gap.hostname, gap.reason
                 );
                 out.extend_from_slice(text.as_bytes());

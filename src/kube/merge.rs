@@ -80,7 +80,7 @@ fn fields<M: Message + Default>(now: &M, before: &M, after: &M) -> Result<M> {
 }
 
 fn broken(error: &prost::DecodeError) -> Error {
-    Error::internal(format!("a spec cannot be merged: {error}"))
+    Error::internal(format!("failed to merge service specs: {error}"))
 }
 
 /// Splits an encoded message by field numbers.

@@ -47,7 +47,7 @@ fn parse(key: &str, quota: Quota, value: &Value) -> Result<i64> {
     let number = number.ok_or_else(|| {
         Error::invalid(
             format!("spec.hard[{key}]"),
-            "is not a quantity of 0 or more",
+            "must be a non-negative quantity",
         )
     })?;
     #[allow(clippy::cast_possible_truncation)] // saturates
@@ -97,7 +97,7 @@ pub(super) async fn follow(
     if scopes.any(|pointer| new.is_some_and(|new| new.pointer(pointer).is_some())) {
         return Err(Error::invalid(
             "spec.scopes",
-            "are not supported: a quota covers its whole namespace",
+            "are not supported: a quota applies to the whole namespace",
         ));
     }
     let others = kept::list(client, Some(KIND), Some(space))

@@ -133,7 +133,7 @@ impl Call {
         match self.get(name) {
             "" => Ok(None),
             text => text.parse().map(Some).map_err(|_| {
-                Failure::bad(format!("{name}: {text:?} is not a number of 0 or more"))
+                Failure::bad(format!("{name}: expected a non-negative integer, got {text:?}"))
             }),
         }
     }
@@ -198,7 +198,7 @@ impl Call {
         match is_within(&object, DEPTH_MAX) {
             true => Ok(object),
             false => Err(Failure::bad(format!(
-                "the body of the request is nested deeper than {DEPTH_MAX} levels"
+                "the request body is nested deeper than {DEPTH_MAX} levels"
             ))),
         }
     }
@@ -254,7 +254,7 @@ async fn whole(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Failure>
     if announced <= BODY_BYTES_MAX {
         let read = async {
             while let Some(frame) = body.frame().await {
-                let frame = frame.map_err(|e| Failure::bad(format!("it broke off: {e}")))?;
+                let frame = frame.map_err(|e| Failure::bad(format!("failed to read the request body: {e}")))?;
                 bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
                 if bytes.len() > BODY_BYTES_MAX {
                     return Ok(false);
@@ -267,7 +267,7 @@ async fn whole(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Failure>
             Ok(Ok(false)) => {}
             Ok(Err(failure)) => return Err(failure),
             Err(_) => {
-                let message = format!("Timeout: the request did not come within {BODY_TIMEOUT:?}");
+                let message = format!("Timeout: the request body was not received within {BODY_TIMEOUT:?}");
                 return Err(Failure::new(504, "Timeout", message));
             }
         }

@@ -54,7 +54,7 @@ async fn reason(client: &Client, deed: Deed) -> Result<Option<String>> {
         Deed::Read => client.mark().await.map(|_| None),
         Deed::ReadSecret(verb) => {
             let refused = client.refused_write(verb).await?;
-            let why = "Secrets are read by operators, and by deployers in their scope";
+            let why = "Secrets can only be read by operators, and by deployers within their scope";
             return Ok(refused.map(|_| why.to_owned()));
         }
         Deed::Write(verb) => client.refused_write(verb).await,

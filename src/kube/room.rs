@@ -71,7 +71,7 @@ impl Limits {
         made: impl Future<Output = T>,
     ) -> Result<T, Failure> {
         let turn = timeout(wait, self.lists.acquire()).await;
-        let _turn = turn.map_err(|_| busy("this host makes as many lists as it can"))?;
+        let _turn = turn.map_err(|_| busy("this host is handling too many list requests"))?;
         Ok(made.await)
     }
 
@@ -89,7 +89,7 @@ impl Limits {
 /// Returns the error for a client that has to come back later. `kubectl` and others do so by themselves, up
 /// to ten times.
 pub(super) fn busy(why: &str) -> Failure {
-    let message = format!("{why}: try again in a moment, or ask another manager");
+    let message = format!("{why}: try again in a moment, or use another manager");
     Failure {
         details: json!({"retryAfterSeconds": 1}),
         ..Failure::new(429, "TooManyRequests", message)

@@ -117,7 +117,7 @@ impl Router {
         }
         if call.method != Method::GET {
             return Err(Failure::no_method(
-                "documents about the API can only be read",
+                "API discovery documents are read-only",
             ));
         }
         document(page)
@@ -132,7 +132,7 @@ impl Router {
             Err(Failure::new(
                 500,
                 "InternalError",
-                format!("the write broke off: {error}"),
+                format!("the write was interrupted: {error}"),
             ))
         })
     }

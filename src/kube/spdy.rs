@@ -47,7 +47,7 @@ impl Outlet {
 }
 
 fn broken(error: std::io::Error) -> Error {
-    Error::unavailable(format!("the client is gone: {error}"))
+    Error::unavailable(format!("the client disconnected: {error}"))
 }
 
 /// A stream that a client has opened.
@@ -224,7 +224,7 @@ impl Session {
             match tokio::time::timeout(QUIET, self.from.read(&mut self.buffer)).await {
                 Ok(read) => break read.map_err(broken)?,
                 Err(_) if is_asked => {
-                    return Err(Error::new(Code::Timeout, "the client does not answer"));
+                    return Err(Error::new(Code::Timeout, "the client is not responding"));
                 }
                 Err(_) => {
                     is_asked = true;

@@ -74,7 +74,7 @@ pub(super) async fn start(router: &Arc<Router>, call: &Call, place: &ResourcePat
     let limits = router.limits();
     let mut own = router.share(&limits.watches);
     if !own.resize(1) {
-        let why = "as many watches are open as this host serves, or as one client may have";
+        let why = "too many watches are open on this host or for this client";
         return Err(busy(why));
     }
     let selected = Selected::of(call, place)?;
@@ -203,9 +203,9 @@ impl Watch {
         let items = self.selected.objects(&state);
         let now = known(&items);
         if !self.room.resize(known_bytes(&now)) {
-            let why = "the watches of this host know as many objects as it can remember";
+            let why = "the watches on this host have reached their memory limit";
             return Err(Error::new(Code::Exhausted, why).hint(
-                "watch fewer objects, by a selector or a namespace, or ask another manager",
+                "narrow the watch with a selector or a namespace, or use another manager",
             ));
         }
         let mut out = Vec::new();

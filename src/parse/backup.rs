@@ -26,14 +26,14 @@ pub fn volume_backup(text: &str) -> Parsed<VolumeBackup> {
             "timezone" => value.clone_into(&mut backup.timezone),
             "keep" => {
                 let keep = value.parse();
-                backup.keep = Some(keep.map_err(|_| format!("keep: {value:?} is no number"))?);
+                backup.keep = Some(keep.map_err(|_| format!("keep: {value:?} is not a number"))?);
             }
             "stop" => backup.stop = boolean("stop", Some(value).filter(|v| !v.is_empty()))?,
             "before" => value.clone_into(&mut backup.before),
             "after" => value.clone_into(&mut backup.after),
             key => {
                 return Err(format!(
-                    "{}; a field with commas is put in double quotes",
+                    "{}; put fields that contain commas in double quotes",
                     suggest::unknown("field", key, KEYS)
                 ));
             }

@@ -22,7 +22,7 @@ pub fn file(text: &str) -> Parsed<FileReference> {
             value
                 .parse::<u32>()
                 .map(|n| n.to_string())
-                .map_err(|_| format!("{key}: expected a number, as in the container's /etc/passwd"))
+                .map_err(|_| format!("{key}: expected a numeric id, as in the container's /etc/passwd"))
         };
         match key.trim().to_ascii_lowercase().as_str() {
             "source" | "src" => file.name = value.to_owned(),
@@ -32,7 +32,7 @@ pub fn file(text: &str) -> Parsed<FileReference> {
             "mode" => file.mode = mode(value)?,
             _ => {
                 return Err(format!(
-                    "unknown field {key:?}; there are source, target, uid, gid and mode"
+                    "unknown field {key:?}; expected source, target, uid, gid or mode"
                 ));
             }
         }
@@ -52,7 +52,7 @@ fn mode(text: &str) -> Parsed<u32> {
     u32::from_str_radix(digits, 8)
         .ok()
         .filter(|mode| (1..=0o7777).contains(mode))
-        .ok_or_else(|| "mode: expected an octal mode such as 0440, not 0".to_owned())
+        .ok_or_else(|| "mode: expected a non-zero octal mode such as 0440".to_owned())
 }
 
 #[cfg(test)]

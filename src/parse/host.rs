@@ -18,7 +18,7 @@ pub fn device(text: &str) -> Parsed<Device> {
                 source: text.to_owned(),
                 ..Device::default()
             }),
-            _ => Err(format!("{text:?} is no device; {example}")),
+            _ => Err(format!("{text:?} is not a device; {example}")),
         };
     }
     let is_permissions =
@@ -32,11 +32,11 @@ pub fn device(text: &str) -> Parsed<Device> {
         _ => return Err(format!("{text:?} has too many parts; {example}")),
     };
     if !target.is_empty() && !target.starts_with('/') {
-        return Err(format!("{target:?} is no path in the container; {example}"));
+        return Err(format!("{target:?} is not an absolute container path; {example}"));
     }
     if !permissions.is_empty() && !is_permissions(permissions) {
         return Err(format!(
-            "{permissions:?} is not made of r, w and m; {example}"
+            "{permissions:?} is not a combination of r, w and m; {example}"
         ));
     }
     Ok(Device {
@@ -71,7 +71,7 @@ pub fn security_option(text: &str) -> Parsed<SecurityOption> {
         ("no-new-privileges", None | Some("true")) => Change::NoNewPrivileges(true),
         ("no-new-privileges", Some("false")) => Change::NoNewPrivileges(false),
         ("no-new-privileges", Some(other)) => {
-            return Err(format!("{key}: {other:?} is neither true nor false"));
+            return Err(format!("{key}: expected true or false, got {other:?}"));
         }
         ("seccomp", Some(value)) => Change::Seccomp(seccomp(value)?),
         ("apparmor", Some(value)) => Change::AppArmor(AppArmor {
@@ -80,8 +80,8 @@ pub fn security_option(text: &str) -> Parsed<SecurityOption> {
                 "" | "default" | "docker-default" => app_armor::Mode::Default.into(),
                 _ => {
                     return Err(format!(
-                        "apparmor: {value:?} is neither default nor unconfined: a service cannot \
-                         choose a profile of its host"
+                        "apparmor: expected default or unconfined, got {value:?}; services cannot \
+                         use a host's profiles"
                     ));
                 }
             },
@@ -94,13 +94,13 @@ pub fn security_option(text: &str) -> Parsed<SecurityOption> {
             }
             _ => {
                 return Err(format!(
-                    "label: expected disable, or user:, role:, type: or level: with a value, not \
+                    "label: expected disable, or user:, role:, type: or level: with a value, got \
                      {label:?}"
                 ));
             }
         },
         (key, None) if SECURITY.contains(&key) => {
-            return Err(format!("{key} has no value, such as {key}=unconfined"));
+            return Err(format!("{key} requires a value, such as {key}=unconfined"));
         }
         (key, _) => return Err(suggest::unknown("option", key, SECURITY)),
     };
@@ -118,7 +118,7 @@ fn seccomp(value: &str) -> Parsed<Seccomp> {
             let text = text::decode(data).map_err(|e| format!("seccomp: {path}: {e}"))?;
             // Minifies the profile, because every revision of the service stores it.
             let profile: serde_json::Value = serde_json::from_str(&text)
-                .map_err(|e| format!("seccomp: {path} is no JSON: {e}"))?;
+                .map_err(|e| format!("seccomp: {path} is not valid JSON: {e}"))?;
             (seccomp::Mode::Custom, profile.to_string().into_bytes())
         }
     };
@@ -176,7 +176,7 @@ pub fn swappiness(text: &str) -> Parsed<OrDefault> {
     match text.parse::<i64>() {
         Ok(-1) => Ok(None),
         Ok(share @ 0..=100) => Ok(Some(share)),
-        _ => Err("expected a number from 0 to 100, or -1 for the engine's own".into()),
+        _ => Err("expected a number from 0 to 100, or -1 for the engine default".into()),
     }
 }
 
@@ -253,18 +253,18 @@ mod tests {
         assert_eq!(made.profile, b"{\"defaultAction\":\"SCMP_ACT_ALLOW\"}");
         std::fs::write(&path, "{").unwrap();
         let error = security_option(&format!("seccomp={}", path.display())).unwrap_err();
-        assert!(error.contains("profile.json is no JSON"), "{error}");
+        assert!(error.contains("profile.json is not valid JSON"), "{error}");
     }
 
     #[test]
     fn a_wrong_option_says_what_is_wrong() {
         for (text, why) in [
             ("secomp=unconfined", "did you mean seccomp?"),
-            ("seccomp", "has no value"),
+            ("seccomp", "requires a value"),
             ("seccomp=/nowhere", "/nowhere"),
-            ("apparmor=mine", "neither default nor unconfined"),
+            ("apparmor=mine", "expected default or unconfined"),
             ("label=colour:red", "expected disable"),
-            ("no-new-privileges=maybe", "neither true nor false"),
+            ("no-new-privileges=maybe", "expected true or false"),
         ] {
             let error = security_option(text).unwrap_err();
             assert!(error.contains(why), "{text}: {error}");

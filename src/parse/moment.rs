@@ -23,8 +23,7 @@ pub fn moment(text: &str, now_ns: i64) -> Parsed<i64> {
         });
     moment.and_then(|ns| i64::try_from(ns).ok()).ok_or_else(|| {
         format!(
-            "{text:?} is neither a time nor a duration, such as 2026-01-02T15:04:05Z, \
-             2026-01-02 or 10m"
+            "{text:?} is not a time or a duration, such as 2026-01-02T15:04:05Z, 2026-01-02 or 10m"
         )
     })
 }

@@ -84,7 +84,7 @@ fn set(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
             mount.tmpfs_options.push_str(options);
         }
         ("bind-nonrecursive", _) => {
-            return Err("bind-nonrecursive is now bind-recursive=disabled".into());
+            return Err("bind-nonrecursive has been replaced by bind-recursive=disabled".into());
         }
         (key, _) if !KEYS.contains(&key) => {
             return Err(suggest::unknown("field", key, KEYS));
@@ -98,7 +98,7 @@ fn set(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
 pub(crate) fn volume_kind(word: &str) -> Parsed<VolumeKind> {
     VolumeKind::from_word(word)
         .filter(|kind| *kind != VolumeKind::Unspecified)
-        .ok_or_else(|| format!("{word:?} is none of single, per-node and shared"))
+        .ok_or_else(|| format!("expected single, per-node or shared, got {word:?}"))
 }
 
 fn recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
@@ -109,7 +109,7 @@ fn recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
         "readonly" => mount.read_only_force_recursive = true,
         _ => {
             return Err(format!(
-                "bind-recursive: {word:?} is none of enabled, disabled, writable and readonly"
+                "bind-recursive: expected enabled, disabled, writable or readonly, got {word:?}"
             ));
         }
     }
@@ -137,16 +137,16 @@ fn check(mount: Mount) -> Parsed<Mount> {
         return Err(format!("target is missing; {EXAMPLE}"));
     }
     if !mount.target.starts_with('/') {
-        return Err(format!("target {} is no absolute path", mount.target));
+        return Err(format!("target {} is not an absolute path", mount.target));
     }
     let is_tmpfs = kind == MountType::Tmpfs;
     if is_tmpfs && !mount.source.is_empty() {
-        return Err("a tmpfs has no source".into());
+        return Err("a tmpfs mount cannot have a source".into());
     }
     let of_tmpfs =
         mount.tmpfs_size_bytes != 0 || mount.tmpfs_mode != 0 || !mount.tmpfs_options.is_empty();
     if !is_tmpfs && of_tmpfs {
-        return Err("tmpfs-size, tmpfs-mode and tmpfs-options go with type=tmpfs only".into());
+        return Err("tmpfs-size, tmpfs-mode and tmpfs-options require type=tmpfs".into());
     }
     let of_bind = !mount.propagation.is_empty()
         || mount.create_mountpoint
@@ -155,7 +155,7 @@ fn check(mount: Mount) -> Parsed<Mount> {
         || mount.read_only_force_recursive;
     if kind != MountType::Bind && of_bind {
         return Err(
-            "bind-propagation, bind-recursive and bind-create-src go with type=bind only".into(),
+            "bind-propagation, bind-recursive and bind-create-src require type=bind".into(),
         );
     }
     let of_volume = !mount.volume_driver.is_empty()
@@ -165,19 +165,19 @@ fn check(mount: Mount) -> Parsed<Mount> {
         || mount.volume_no_copy;
     if kind != MountType::Volume && of_volume {
         return Err(
-            "volume-driver, volume-opt, volume-label, volume-nocopy and volume-subpath \
-                    go with type=volume only"
+            "volume-driver, volume-opt, volume-label, volume-nocopy and volume-subpath require \
+             type=volume"
                 .into(),
         );
     }
     let is_named = kind == MountType::Volume && !mount.source.is_empty();
     if !is_named && mount.volume_kind() != VolumeKind::Unspecified {
-        return Err("volume-kind needs type=volume and a source".into());
+        return Err("volume-kind requires type=volume and a source".into());
     }
     if kind == MountType::Bind && !mount.source.starts_with('/') && !mount.source.starts_with("{{")
     {
         return Err(format!(
-            "source {:?} of a bind mount is no absolute path",
+            "bind mount source {:?} is not an absolute path",
             mount.source
         ));
     }
@@ -189,12 +189,12 @@ fn kind(word: &str) -> Parsed<MountType> {
         "bind" => Ok(MountType::Bind),
         "volume" => Ok(MountType::Volume),
         "tmpfs" => Ok(MountType::Tmpfs),
-        "npipe" => Err("type npipe is for containers on Windows".into()),
+        "npipe" => Err("type npipe is only for Windows containers".into()),
         "cluster" => {
-            Err("type cluster is for CSI volumes, which this version does not have".into())
+            Err("type cluster (CSI volumes) is not supported by this version".into())
         }
-        "image" => Err("type image is not for services; use a volume or a config".into()),
-        _ => Err(format!("type {word:?} is none of bind, volume and tmpfs")),
+        "image" => Err("type image is not supported for services; use a volume or a config".into()),
+        _ => Err(format!("unknown type {word:?}; expected bind, volume or tmpfs")),
     }
 }
 
@@ -202,7 +202,7 @@ pub(super) fn boolean(key: &str, value: Option<&str>) -> Parsed<bool> {
     match value {
         None | Some("true" | "1") => Ok(true),
         Some("false" | "0") => Ok(false),
-        Some(other) => Err(format!("{key}: {other:?} is neither true nor false")),
+        Some(other) => Err(format!("{key}: expected true or false, got {other:?}")),
     }
 }
 
@@ -224,7 +224,7 @@ pub(super) fn fields(text: &str) -> Parsed<Vec<String>> {
         }
     }
     if quoted {
-        return Err("a quote is not closed".into());
+        return Err("unterminated quote".into());
     }
     fields.push(field);
     Ok(fields)
@@ -295,25 +295,25 @@ mod tests {
     fn a_wrong_mount_says_what_is_wrong() {
         let cases = [
             ("source=data", "target is missing"),
-            ("target=data", "no absolute path"),
-            ("type=nfs,target=/x", "none of bind"),
+            ("target=data", "not an absolute path"),
+            ("type=nfs,target=/x", "expected bind"),
             ("type=npipe,target=/x", "Windows"),
-            ("type=bind,source=rel,target=/x", "no absolute path"),
-            ("type=tmpfs,source=a,target=/x", "no source"),
-            ("target=/x,tmpfs-size=1m", "type=tmpfs only"),
-            ("target=/x,bind-propagation=shared", "type=bind only"),
-            ("type=tmpfs,target=/x,volume-nocopy", "type=volume only"),
-            ("target=/x,bind-recursive=some", "none of enabled"),
+            ("type=bind,source=rel,target=/x", "not an absolute path"),
+            ("type=tmpfs,source=a,target=/x", "cannot have a source"),
+            ("target=/x,tmpfs-size=1m", "require type=tmpfs"),
+            ("target=/x,bind-propagation=shared", "require type=bind"),
+            ("type=tmpfs,target=/x,volume-nocopy", "require type=volume"),
+            ("target=/x,bind-recursive=some", "expected enabled"),
             ("target=/x,bind-nonrecursive", "bind-recursive=disabled"),
             ("target=/x,volume-opt==b", "volume-opt: the key is missing"),
-            ("source=v,target=/x,volume-kind=default", "none of single"),
+            ("source=v,target=/x,volume-kind=default", "expected single"),
             ("target=/x,volume-kind=single", "and a source"),
             ("type=bind,src=/a,dst=/x,volume-kind=shared", "type=volume"),
             ("target=/x,colour=red", "unknown field"),
             ("target=/x,volume-subpaht=a", "did you mean volume-subpath?"),
             ("target=/x,source", "no value"),
-            ("target=/x,ro=maybe", "neither true nor false"),
-            ("\"target=/x", "not closed"),
+            ("target=/x,ro=maybe", "expected true or false"),
+            ("\"target=/x", "unterminated"),
         ];
         for (text, why) in cases {
             let error = mount(text).unwrap_err();

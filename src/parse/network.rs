@@ -31,14 +31,14 @@ pub fn attachment(text: &str) -> Parsed<NetworkAttachment> {
                 }
                 other => {
                     return Err(format!(
-                        "unknown field {other:?}; there are name, alias, vip, ip and driver-opt"
+                        "unknown field {other:?}; expected name, alias, vip, ip or driver-opt"
                     ));
                 }
             }
         }
     }
     if attachment.network.is_empty() {
-        return Err(format!("the network's name is missing; {EXAMPLE}"));
+        return Err(format!("the network name is missing; {EXAMPLE}"));
     }
     Ok(attachment)
 }
@@ -51,11 +51,11 @@ pub fn addresses(text: &str) -> Parsed<Vec<String>> {
     let addr = |text: &str| {
         let addr: Result<Ipv4Addr, _> = text.trim().parse();
         addr.map(u32::from)
-            .map_err(|_| format!("{text:?} is no IPv4 address"))
+            .map_err(|_| format!("{text:?} is not an IPv4 address"))
     };
     let (first, last) = (addr(first)?, addr(last)?);
     if first > last {
-        return Err(format!("the range {text} runs backwards"));
+        return Err(format!("the range {text} ends before it starts"));
     }
     if last - first >= RANGE_MAX {
         return Err(format!(
@@ -93,8 +93,8 @@ mod tests {
             ("", "missing"),
             ("alias=db", "missing"),
             ("name=a,ip6=fd00::1", "unknown field \"ip6\""),
-            ("name=a,ip=10.0.0.9-10.0.0.1", "backwards"),
-            ("name=a,ip=10.0.0.9-10", "\"10\" is no IPv4"),
+            ("name=a,ip=10.0.0.9-10.0.0.1", "ends before"),
+            ("name=a,ip=10.0.0.9-10", "\"10\" is not an IPv4"),
             ("name=a,ip=10.0.0.0-10.1.0.0", "more than 1000"),
         ] {
             let error = attachment(text).unwrap_err();

@@ -9,19 +9,19 @@ pub fn duration(text: &str) -> Parsed<i64> {
         return Ok(0);
     }
     if text.starts_with('-') {
-        return Err(wrong("it cannot be negative"));
+        return Err(wrong("the value cannot be negative"));
     }
     let mut rest = text;
     let mut total_ns = 0.0_f64;
     if rest.is_empty() {
-        return Err(wrong("it is empty"));
+        return Err(wrong("the value is empty"));
     }
     while !rest.is_empty() {
         let digits = rest
             .find(|c: char| !(c.is_ascii_digit() || c == '.'))
             .ok_or_else(|| wrong("the unit is missing"))?;
         let (number, tail) = rest.split_at(digits);
-        let number: f64 = number.parse().map_err(|_| wrong("there is no number"))?;
+        let number: f64 = number.parse().map_err(|_| wrong("invalid number"))?;
         let end = tail
             .find(|c: char| c.is_ascii_digit() || c == '.')
             .unwrap_or(tail.len());
@@ -33,12 +33,12 @@ pub fn duration(text: &str) -> Parsed<i64> {
             "s" => 1e9,
             "m" => 60e9,
             "h" => 3_600e9,
-            _ => return Err(wrong(&format!("{unit:?} is no unit of time"))),
+            _ => return Err(wrong(&format!("unknown time unit {unit:?}"))),
         };
         total_ns = number.mul_add(unit_ns, total_ns);
         rest = tail;
     }
-    whole(total_ns).ok_or_else(|| wrong("it is too long"))
+    whole(total_ns).ok_or_else(|| wrong("the duration is too long"))
 }
 
 /// Parses a size to bytes: `512m`, `1.5GiB`, `4096`. Units are powers of 1024.
@@ -48,7 +48,7 @@ pub fn size(text: &str) -> Parsed<i64> {
         .find(|c: char| !(c.is_ascii_digit() || c == '.'))
         .unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
-    let number: f64 = number.parse().map_err(|_| wrong("there is no number"))?;
+    let number: f64 = number.parse().map_err(|_| wrong("invalid number"))?;
     let unit = unit.trim().to_ascii_lowercase();
     let power = match unit.trim_end_matches('b').trim_end_matches('i') {
         "" if !unit.contains('i') => 0,
@@ -57,14 +57,14 @@ pub fn size(text: &str) -> Parsed<i64> {
         "g" => 3,
         "t" => 4,
         "p" => 5,
-        _ => return Err(wrong(&format!("{unit:?} is no unit of size"))),
+        _ => return Err(wrong(&format!("unknown size unit {unit:?}"))),
     };
-    whole(number * 1024_f64.powi(power)).ok_or_else(|| wrong("it is too large"))
+    whole(number * 1024_f64.powi(power)).ok_or_else(|| wrong("the size is too large"))
 }
 
 /// Parses CPUs to billionths of one: `0.5`, `2`.
 pub fn cpus(text: &str) -> Parsed<i64> {
-    let wrong = || "expected a number of CPUs such as 0.5 or 2, nine decimals at most".to_owned();
+    let wrong = || "expected a number of CPUs such as 0.5 or 2, with at most nine decimal places".to_owned();
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let digits = |s: &str| s.chars().all(|c| c.is_ascii_digit());
     if !digits(whole) || !digits(part) || part.len() > 9 || (whole.is_empty() && part.is_empty()) {
@@ -88,7 +88,7 @@ pub fn cpus(text: &str) -> Parsed<i64> {
 pub fn ratio(text: &str) -> Parsed<f64> {
     match text.parse::<f64>() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
-        _ => Err("expected a share from 0 to 1, such as 0.25".into()),
+        _ => Err("expected a ratio from 0 to 1, such as 0.25".into()),
     }
 }
 

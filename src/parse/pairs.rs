@@ -41,7 +41,7 @@ pub fn env(text: &str) -> Parsed<String> {
         ),
     };
     if name.is_empty() || name.contains(char::is_whitespace) {
-        return Err("there is no name; expected NAME=value, such as MODE=fast".into());
+        return Err("the name is missing or invalid; expected NAME=value, such as MODE=fast".into());
     }
     // A variable that is not set stays a bare name, which the engine treats as unset.
     Ok(value.unwrap_or_else(|| text.to_owned()))
@@ -127,7 +127,7 @@ pub fn ulimit(text: &str) -> Parsed<Ulimit> {
         (Some(soft), Some(hard)) if !name.is_empty() => {
             if hard >= 0 && (soft > hard || soft < 0) {
                 return Err(format!(
-                    "the soft limit {soft} is above the hard one {hard}"
+                    "the soft limit {soft} exceeds the hard limit {hard}"
                 ));
             }
             Ok(Ulimit {

@@ -46,13 +46,13 @@ fn long(text: &str) -> Parsed<PortSpec> {
             "proxy-protocol" => port.proxy_protocol = proxy_protocol(value)?,
             "mode" => {
                 port.mode = PortMode::from_word(value)
-                    .ok_or_else(|| format!("mode {value:?} is neither ingress nor host"))?
+                    .ok_or_else(|| format!("unknown mode {value:?}; expected ingress or host"))?
                     .into();
             }
             other => {
                 return Err(format!(
-                    "unknown field {other:?}; there are published, target, protocol, mode, bind \
-                     and proxy-protocol"
+                    "unknown field {other:?}; expected published, target, protocol, mode, bind or \
+                     proxy-protocol"
                 ));
             }
         }
@@ -82,7 +82,7 @@ fn short(text: &str) -> Parsed<PortSpec> {
     if let Some(published) = published
         && published.1 - published.0 != count
     {
-        return Err("the two ranges differ in length".into());
+        return Err("the published and target ranges differ in length".into());
     }
     Ok((0..=count)
         .map(|offset| PortConfig {
@@ -100,7 +100,7 @@ fn address(text: &str) -> Parsed<String> {
     let text = text.trim_start_matches('[').trim_end_matches(']');
     let ip: std::net::IpAddr = text
         .parse()
-        .map_err(|_| format!("{text:?} is no address of a host; {EXAMPLE}"))?;
+        .map_err(|_| format!("{text:?} is not an IP address; {EXAMPLE}"))?;
     Ok(match ip.is_unspecified() {
         true => String::new(),
         false => ip.to_string(),
@@ -111,7 +111,7 @@ fn range(text: &str) -> Parsed<(u32, u32)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (number(first)?, number(last)?);
     if first > last {
-        return Err(format!("the range {text} runs backwards"));
+        return Err(format!("the range {text} ends before it starts"));
     }
     if last - first >= RANGE_MAX {
         return Err(format!("the range {text} has more than {RANGE_MAX} ports"));
@@ -125,7 +125,7 @@ fn number(text: &str) -> Parsed<u32> {
         .ok()
         .filter(|port| *port > 0)
         .map(u32::from)
-        .ok_or_else(|| format!("{text:?} is no port from 1 to 65535; {EXAMPLE}"))
+        .ok_or_else(|| format!("{text:?} is not a port from 1 to 65535; {EXAMPLE}"))
 }
 
 /// Parses the version of the PROXY protocol.
@@ -133,13 +133,13 @@ pub fn proxy_protocol(word: &str) -> Parsed<u32> {
     match word {
         "v1" | "1" => Ok(1),
         "v2" | "2" => Ok(2),
-        _ => Err(format!("{word:?} is none of v1 and v2")),
+        _ => Err(format!("expected v1 or v2, got {word:?}")),
     }
 }
 
 fn protocol(word: &str) -> Parsed<PortProtocol> {
     PortProtocol::from_word(word)
-        .ok_or_else(|| format!("protocol {word:?} is none of {}", PortProtocol::all_words()))
+        .ok_or_else(|| format!("protocol {word:?} is not one of {}", PortProtocol::all_words()))
 }
 
 #[cfg(test)]
@@ -201,18 +201,18 @@ mod tests {
     #[test]
     fn a_wrong_port_says_what_is_wrong() {
         let cases = [
-            ("", "no port"),
-            ("0:80", "no port"),
-            ("99999:80", "no port"),
-            ("8080:80/icmp", "none of tcp"),
-            ("eth0:80:80", "no address"),
+            ("", "not a port"),
+            ("0:80", "not a port"),
+            ("99999:80", "not a port"),
+            ("8080:80/icmp", "not one of tcp"),
+            ("eth0:80:80", "not an IP address"),
             ("1-3:1-2", "differ in length"),
-            ("9-5:80", "backwards"),
+            ("9-5:80", "ends before"),
             ("1-2000:1-2000", "more than"),
             ("published=80", "target is missing"),
-            ("target=80,mode=both", "neither ingress nor host"),
+            ("target=80,mode=both", "expected ingress or host"),
             ("target=80,size=3", "unknown field"),
-            ("target=80,proxy-protocol=v3", "none of v1 and v2"),
+            ("target=80,proxy-protocol=v3", "expected v1 or v2"),
         ];
         for (text, why) in cases {
             let error = port(text).unwrap_err();

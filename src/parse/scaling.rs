@@ -100,8 +100,8 @@ fn set(rule: &mut Scaling, name: &str, value: &str) -> Parsed<()> {
         "wake-timeout" => rule.wake_timeout_ns = Some(duration(value)?),
         _ => {
             return Err(
-                "is unknown; there are min, max, cpu, memory, connections, prometheus, peak, \
-                 window, idle and wake-timeout"
+                "unknown setting; expected min, max, cpu, memory, connections, prometheus, peak, \
+                 window, idle or wake-timeout"
                     .to_owned(),
             );
         }
@@ -160,6 +160,6 @@ mod tests {
         assert_eq!((rule.min, rule.idle_ns), (0, Some(600_000_000_000)));
         assert_eq!(rule.wake_timeout_ns, Some(30_000_000_000));
         let why = labels(&[("cpus", "70%")]).unwrap_err();
-        assert!(why.contains("io.skep.scale.cpus: is unknown"), "{why}");
+        assert!(why.contains("io.skep.scale.cpus: unknown setting"), "{why}");
     }
 }

@@ -21,7 +21,7 @@ pub fn words(text: &str) -> Parsed<Vec<String>> {
                     match chars.next() {
                         Some('\'') => break,
                         Some(c) => word.push(c),
-                        None => return Err("a single quote is not closed".into()),
+                        None => return Err("unterminated single quote".into()),
                     }
                 }
             }
@@ -34,17 +34,17 @@ pub fn words(text: &str) -> Parsed<Vec<String>> {
                             Some('\n') => {}
                             Some(c @ ('"' | '\\' | '$' | '`')) => word.push(c),
                             Some(c) => word.extend(['\\', c]),
-                            None => return Err("a double quote is not closed".into()),
+                            None => return Err("unterminated double quote".into()),
                         },
                         Some(c) => word.push(c),
-                        None => return Err("a double quote is not closed".into()),
+                        None => return Err("unterminated double quote".into()),
                     }
                 }
             }
             '\\' => match chars.next() {
                 Some('\n') => {}
                 Some(c) => word.get_or_insert_default().push(c),
-                None => return Err("nothing follows the last backslash".into()),
+                None => return Err("unexpected trailing backslash".into()),
             },
             _ => word.get_or_insert_default().push(c),
         }

@@ -125,7 +125,7 @@ fn accepts(shape: &Shape, node: &Node) -> bool {
 }
 
 fn unlike(node: &Node, wanted: &str, place: &ValuePosition<'_>) -> skep_proto::Error {
-    place.wrong(&node.at, format!("expected {wanted}, not {}", node.kind()))
+    place.wrong(&node.at, format!("expected {wanted}, got {}", node.kind()))
 }
 
 fn keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Map> {
@@ -141,10 +141,10 @@ fn keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Map> {
             None => {
                 let known: Vec<&str> = shape.keys().iter().map(|k| k.name).collect();
                 let meant = suggest::nearest(key, &known).map_or_else(
-                    || "keys of your own begin with x-".to_owned(),
+                    || "custom keys must start with x-".to_owned(),
                     |near| format!("did you mean {near}?"),
                 );
-                return Err(wrong(&entry.at, &inner.path, "there is no such key").hint(meant));
+                return Err(wrong(&entry.at, &inner.path, "unknown key").hint(meant));
             }
         };
         long.insert(key.clone(), value);
@@ -253,15 +253,15 @@ fn scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node>
         Shape::Bool => match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "y" | "1" => Value::Plain("true".into()),
             "false" | "no" | "off" | "n" | "0" => Value::Plain("false".into()),
-            _ => return Err(place.wrong(&node.at, format!("expected {wanted}, not {text:?}"))),
+            _ => return Err(place.wrong(&node.at, format!("expected {wanted}, got {text:?}"))),
         },
         Shape::Integer => match integer(text.trim()) {
             Some(number) => Value::Plain(number.to_string()),
-            None => return Err(place.wrong(&node.at, format!("expected {wanted}, not {text:?}"))),
+            None => return Err(place.wrong(&node.at, format!("expected {wanted}, got {text:?}"))),
         },
         Shape::Number => match text.trim().parse::<f64>() {
             Ok(number) if number.is_finite() => Value::Plain(number.to_string()),
-            _ => return Err(place.wrong(&node.at, format!("expected {wanted}, not {text:?}"))),
+            _ => return Err(place.wrong(&node.at, format!("expected {wanted}, got {text:?}"))),
         },
         _ => Value::Text(text.to_owned()),
     };

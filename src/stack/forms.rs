@@ -25,7 +25,7 @@ const PROPAGATIONS: &[&str] = &[
 
 fn scalar<'a>(node: &'a Node, wanted: &str, place: &ValuePosition<'_>) -> Result<&'a str> {
     node.scalar()
-        .ok_or_else(|| place.wrong(&node.at, format!("expected {wanted}, not {}", node.kind())))
+        .ok_or_else(|| place.wrong(&node.at, format!("expected {wanted}, got {}", node.kind())))
 }
 
 /// Expands `./other.yaml` to a mapping with the key `path`.
@@ -95,7 +95,7 @@ pub fn mode(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         Some(bits) => Ok(Node::text(format!("{bits:04o}"), &node.at)),
         None => Err(place.wrong(
             &node.at,
-            format!("expected an octal mode such as 0440, not {text}"),
+            format!("expected an octal mode such as 0440, got {text}"),
         )),
     }
 }
@@ -106,7 +106,7 @@ pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     match &node.value {
         Value::Seq(items) => {
             for item in items {
-                let name = scalar(item, "the name of a service", place)?;
+                let name = scalar(item, "a service name", place)?;
                 let entry = Node::map(
                     [
                         ("condition", Some(Node::text("service_started", &item.at))),
@@ -121,7 +121,7 @@ pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         Value::Map(_) => return Ok(node.clone()),
         _ => {
             let message = format!(
-                "expected a list or mapping of services, not {}",
+                "expected a list or mapping of services, got {}",
                 node.kind()
             );
             return Err(place.wrong(&node.at, message));
@@ -232,7 +232,7 @@ pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         if place.unfilled && text.contains('$') {
             return Err(place.wrong(
                 &item.at,
-                "the short form of a port cannot hold variables that are not filled in",
+                "the short port syntax cannot contain uninterpolated variables",
             ));
         }
         let written = parse::address_of(text);

@@ -30,8 +30,8 @@ impl Variables<'_> {
         let length = found.as_ref().map_or(0, String::len);
         *self.left = self.left.checked_sub(length).ok_or_else(|| {
             format!(
-                "with {name}, the variables that are filled in here have more than \
-                 {FILLED_BYTES_MAX} bytes; look for some that name each other several times"
+                "expanding {name} takes the interpolated text over {FILLED_BYTES_MAX} bytes; look \
+                 for variables that reference each other repeatedly"
             )
         })?;
         Ok(found)
@@ -72,7 +72,7 @@ pub fn text(text: &str, variables: &mut Variables<'_>) -> Result<String, String>
 
 fn filled(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<String, String> {
     if depth > DEPTH_MAX {
-        return Err("variables are nested too deep".into());
+        return Err("variables are nested too deeply".into());
     }
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -83,7 +83,7 @@ fn filled(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<Str
             rest = after;
         } else if let Some(after) = after.strip_prefix('{') {
             let (inside, after) = braced(after)
-                .ok_or_else(|| format!("{text:?}: a ${{ is not closed; $$ is a dollar sign"))?;
+                .ok_or_else(|| format!("{text:?}: unterminated ${{; use $$ for a literal dollar sign"))?;
             out.push_str(&expression(inside, variables, depth)?);
             rest = after;
         } else {
@@ -143,7 +143,7 @@ fn is_password_hash(text: &str) -> bool {
 fn expression(inside: &str, variables: &mut Variables<'_>, depth: usize) -> Result<String, String> {
     let (name, rest) = name(inside);
     if name.is_empty() {
-        return Err(format!("${{{inside}}}: there is no name"));
+        return Err(format!("${{{inside}}}: the variable name is missing"));
     }
     let (empty_too, operator) = match rest.strip_prefix(':') {
         Some(rest) => (true, rest),
@@ -168,7 +168,7 @@ fn expression(inside: &str, variables: &mut Variables<'_>, depth: usize) -> Resu
         (Some('+'), Some(_)) => filled(chars.as_str(), variables, depth + 1),
         (Some('+'), None) => Ok(String::new()),
         _ => Err(format!(
-            "${{{inside}}}: after the name stands nothing, or one of :- - :? ? :+ +"
+            "${{{inside}}}: the name can only be followed by one of :- - :? ? :+ +"
         )),
     }
 }
@@ -234,8 +234,8 @@ mod tests {
             ("${NO:?give it}", "NO is not set: give it"),
             ("${NO?}", "NO is not set"),
             ("${EMPTY:?${A}}", "EMPTY is not set: one"),
-            ("${A", "not closed"),
-            ("${}", "no name"),
+            ("${A", "unterminated"),
+            ("${}", "name is missing"),
             ("${A!}", "one of :-"),
             ("${A:}", "one of :-"),
         ] {
@@ -247,7 +247,7 @@ mod tests {
         for variable in ["$A", "${A}", "${A:-x}"] {
             assert!(said(&variable.repeat(33)).is_ok());
             let error = said(&variable.repeat(34)).unwrap_err();
-            assert!(error.starts_with("with A, the variables"), "{error}");
+            assert!(error.starts_with("expanding A takes"), "{error}");
         }
     }
 }

@@ -10,10 +10,10 @@ use super::tree::{Map, Node, Value, join};
 const EXTENSION: &str = "x-skep";
 /// Shapes of `x-skep`, each with the place where it is read.
 const PLACES: [(&Shape, &str); 4] = [
-    (&skep::SHAPE, "directly below a service"),
-    (&skep::VOLUME, "below a volume in the top-level volumes"),
-    (&skep::PORT, "in an item of a service's ports"),
-    (&skep::ADDRESSES, "below one of a service's networks"),
+    (&skep::SHAPE, "directly under a service"),
+    (&skep::VOLUME, "under a volume in the top-level volumes section"),
+    (&skep::PORT, "in an entry of a service's ports"),
+    (&skep::ADDRESSES, "under one of a service's networks"),
 ];
 
 /// Returns the warnings about a merged tree, and removes `environment` items that set nothing.
@@ -111,8 +111,8 @@ impl Lint {
             let is_separator = |c: char| c.is_whitespace() || c == ':' || c == '=';
             let meant = name.trim().split(is_separator).next().unwrap_or_default();
             self.warnings.push(format!(
-                "{}: {path}: the entry that begins with {meant:?} has a blank, colon or equals sign in \
-                 its name; write {meant}=VALUE in a list, or {meant}: VALUE in a mapping",
+                "{}: {path}: the entry that begins with {meant:?} has a space, colon or equals \
+                 sign in its name; write {meant}=VALUE in a list, or {meant}: VALUE in a mapping",
                 value.at
             ));
             !(path.ends_with(".environment") && value.is_null() && !name.contains('='))

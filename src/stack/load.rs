@@ -112,7 +112,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<Loaded> {
     let mut warnings = loader.warnings.take();
     let unset = loader.unset.take().into_iter();
     warnings.extend(
-        unset.map(|name| format!("the variable {name} is not set: it stands for an empty string")),
+        unset.map(|name| format!("the variable {name} is not set: defaulting to an empty string")),
     );
     warnings.extend(mistakes);
     Ok(Loaded {
@@ -208,8 +208,8 @@ impl Loader<'_> {
             self.read.set(self.read.get() + nodes.len().max(1));
             if self.read.get() > FILES_MAX {
                 let what = format!(
-                    "the stack reads more than {FILES_MAX} files, each counted as often as it is \
-                     included or extended"
+                    "the stack reads more than {FILES_MAX} files, counting every include and \
+                     extends"
                 );
                 return Err(Error::invalid(name, what).hint("include each file once"));
             }
@@ -407,7 +407,7 @@ impl Loader<'_> {
             wrong(
                 &extends.at,
                 &place,
-                "services extend each other in a circle",
+                "services extend each other in a cycle",
             )
         };
         let id = format!("{}#{name}", path.display());
@@ -462,7 +462,7 @@ fn enter(path: &Path, chain: &mut Vec<PathBuf>) -> Result<()> {
     if chain.iter().any(|p| p == path) || chain.len() >= CHAIN_MAX {
         return Err(Error::invalid(
             path.display().to_string(),
-            "files include each other in a circle",
+            "files include each other in a cycle",
         ));
     }
     chain.push(path.to_owned());

@@ -62,7 +62,7 @@ fn waits(name: &str, service: &mut Node, here: &BTreeSet<String>) -> Result<()> 
             let path = join(&join("services", name), "depends_on");
             return Err(
                 wrong(&at, &path, suggest::unknown("service", &other, &known))
-                    .hint("a service of a profile is there when the profile is active"),
+                    .hint("a service in a profile is only available when that profile is active"),
             );
         }
         depends_on.remove(&other);

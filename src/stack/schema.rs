@@ -96,7 +96,7 @@ pub const FILE: Shape = Shape::Keys(&[
     done("configs", &Shape::Names(&CONFIG)),
     ignored(
         "models",
-        "models are for Docker's model runner, which a swarm does not have",
+        "Docker's model runner is not available in a swarm",
     ),
 ]);
 
@@ -139,26 +139,26 @@ const NETWORK: Shape = Shape::Keys(&[
     done("attachable", &Bool),
     done("internal", &Bool),
     done("enable_ipv6", &Bool),
-    ignored("enable_ipv4", "networks of a swarm carry IPv4"),
+    ignored("enable_ipv4", "swarm networks always have IPv4"),
     done(
         "ipam",
         &Shape::Keys(&[
             done("driver", &Text),
-            ignored("options", "the managers give the addresses themselves"),
+            ignored("options", "managers assign addresses without an IPAM driver"),
             done("config", &Shape::Whole(&SUBNETS)),
         ]),
     ),
 ]);
 
-const ONE_OF_MANY: &str = "a service has many tasks, and each an address of its own";
-const ROUTES: &str = "a task's way out is chosen by its node";
+const ONE_OF_MANY: &str = "a service can have many tasks, each with its own address";
+const ROUTES: &str = "the node chooses a task's default route";
 
 /// Keys of a service's attachment to a network.
 const ATTACHMENT: Shape = Shape::Keys(&[
     done("aliases", &LIST),
     done("driver_opts", &Options),
     ignored("gw_priority", ROUTES),
-    ignored("interface_name", "engines name the interfaces"),
+    ignored("interface_name", "the engine names the interfaces"),
     done("ipv4_address", &Text),
     ignored("ipv6_address", ONE_OF_MANY),
     ignored("link_local_ips", ONE_OF_MANY),
@@ -167,7 +167,7 @@ const ATTACHMENT: Shape = Shape::Keys(&[
     done("x-skep", &super::skep::ADDRESSES),
 ]);
 
-const NO_DRIVERS: &str = "the managers keep secrets and configs themselves";
+const NO_DRIVERS: &str = "managers store secrets and configs without a driver";
 
 const SECRET: Shape = Shape::Keys(&[
     done("name", &Text),
@@ -209,7 +209,7 @@ const PORT: Shape = Shape::Keys(&[
     done("protocol", &Text),
     done("mode", &Text),
     done("host_ip", &Text),
-    ignored("app_protocol", "it is a word for people"),
+    ignored("app_protocol", "informational only"),
     done("x-skep", &super::skep::PORT),
 ]);
 
@@ -229,7 +229,7 @@ const MOUNT: Shape = Shape::Short(
                 done("recursive", &Text),
                 ignored(
                     "selinux",
-                    "an engine that confines by SELinux is told by security_opt",
+                    "set SELinux labels with security_opt",
                 ),
             ]),
         ),
@@ -249,7 +249,7 @@ const MOUNT: Shape = Shape::Short(
                 done("options", &WORDS),
             ]),
         ),
-        ignored("image", "mounts of images are not for services"),
+        ignored("image", "image mounts are not supported for services"),
     ]),
 );
 
@@ -276,7 +276,7 @@ const DEPENDENCY: Shape = Shape::Keys(&[
     done("required", &Bool),
     ignored(
         "restart",
-        "a service whose dependency is replaced goes on: it waits at its own next start",
+        "a service keeps running when its dependency is replaced; it only waits at its next start",
     ),
 ]);
 
@@ -292,7 +292,7 @@ const GPU: Shape = Shape::Keys(&[
     done("driver", &Text),
     ignored(
         "options",
-        "drivers of GPUs are given the ids and nothing else",
+        "GPU drivers only receive the device ids",
     ),
 ]);
 
@@ -382,7 +382,7 @@ const EXTENDS: Shape = Shape::Whole(&Shape::Short(
     &Shape::Keys(&[done("service", &Text), done("file", &Path)]),
 ));
 
-const BY_HAND: &str = "docker build knows it: build the image with it, and name it by image";
+const BY_HAND: &str = "build the image with docker build, which supports it, and set image";
 
 const BUILD: Shape = Shape::Short(
     forms::build,
@@ -415,25 +415,25 @@ const BUILD: Shape = Shape::Short(
     ]),
 );
 
-const BY_NAME: &str = "services on one network find each other by their names";
-const NO_LIMIT_OF_IT: &str = "services have no such limit; deploy.resources has those there are";
-const OTHERS_SPACE: &str = "a task has namespaces of its own";
+const BY_NAME: &str = "services on the same network resolve each other by name";
+const NO_LIMIT_OF_IT: &str = "services have no such limit; see deploy.resources for the supported ones";
+const OTHERS_SPACE: &str = "each task has its own namespaces";
 const NO_HOOKS: &str = "services have no hooks";
-const PULLING: &str = "an engine pulls what it does not have";
+const PULLING: &str = "the engine pulls images that are missing";
 
 /// Keys of a service.
 pub const SERVICE: Shape = Shape::Keys(&[
-    ignored("annotations", "engines are given labels instead"),
+    ignored("annotations", "use labels instead"),
     ignored(
         "attach",
-        "nobody is attached to a service: skep service logs shows its lines",
+        "services run detached; use skep service logs to see their output",
     ),
     done("build", &BUILD),
     ignored("blkio_config", NO_LIMIT_OF_IT),
     done("cap_add", &LIST),
     done("cap_drop", &LIST),
     ignored("cgroup", OTHERS_SPACE),
-    ignored("cgroup_parent", "engines choose it"),
+    ignored("cgroup_parent", "the engine chooses the parent cgroup"),
     done("command", &Command),
     done(
         "configs",
@@ -441,7 +441,7 @@ pub const SERVICE: Shape = Shape::Keys(&[
     ),
     ignored(
         "container_name",
-        "tasks have names of their own: STACK_SERVICE.SLOT.ID",
+        "tasks are named STACK_SERVICE.SLOT.ID",
     ),
     ignored("cpu_count", NO_LIMIT_OF_IT),
     ignored("cpu_percent", NO_LIMIT_OF_IT),
@@ -463,14 +463,14 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("deploy", &DEPLOY),
     ignored(
         "develop",
-        "it is for people who change the code while it runs",
+        "it only applies to local development",
     ),
-    ignored("device_cgroup_rules", "nodes allow devices by their paths"),
+    ignored("device_cgroup_rules", "nodes allow devices by path"),
     done("devices", &Shape::List(&DEVICE, Some(identity::mount))),
     done("dns", &Shape::Short(forms::without_empty, &WORDS)),
     done("dns_opt", &WORDS),
     done("dns_search", &WORDS),
-    ignored("domainname", "hostname can hold it"),
+    ignored("domainname", "include the domain in hostname instead"),
     done("entrypoint", &Command),
     done(
         "env_file",
@@ -479,7 +479,7 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("environment", &Pairs),
     ignored(
         "expose",
-        "tasks reach each other's ports without it; ports publishes them",
+        "tasks can reach each other's ports without it; use ports to publish them",
     ),
     done("extends", &EXTENDS),
     ignored("external_links", BY_NAME),
@@ -503,13 +503,13 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("memswap_limit", &Text),
     ignored(
         "models",
-        "models are for Docker's model runner, which a swarm does not have",
+        "Docker's model runner is not available in a swarm",
     ),
     done("network_mode", &Text),
     done("networks", &Shape::NamesOrList(&ATTACHMENT)),
     ignored(
         "oom_kill_disable",
-        "a task that takes all memory would take its node along",
+        "a task that uses all memory would bring down its node",
     ),
     done("oom_score_adj", &Integer),
     ignored("pid", OTHERS_SPACE),
@@ -524,12 +524,12 @@ pub const SERVICE: Shape = Shape::Keys(&[
     ignored("pre_stop", NO_HOOKS),
     done("privileged", &Bool),
     done("profiles", &LIST),
-    ignored("provider", "a swarm runs containers and nothing else"),
+    ignored("provider", "a swarm only runs containers"),
     ignored("pull_policy", PULLING),
     ignored("pull_refresh_after", PULLING),
     done("read_only", &Bool),
     done("restart", &Text),
-    ignored("runtime", "nodes choose the runtime of their containers"),
+    ignored("runtime", "each node chooses its container runtime"),
     done("scale", &Integer),
     done(
         "secrets",
@@ -546,20 +546,20 @@ pub const SERVICE: Shape = Shape::Keys(&[
     done("stdin_open", &Bool),
     done("stop_grace_period", &Text),
     done("stop_signal", &Text),
-    ignored("storage_opt", "engines choose how they store"),
+    ignored("storage_opt", "each engine chooses its storage options"),
     done("sysctls", &Pairs),
     done("tmpfs", &Shape::OneOrList(&Text, Some(identity::tmpfs))),
     done("tty", &Bool),
     done("ulimits", &Shape::Names(&ULIMIT)),
     ignored(
         "use_api_socket",
-        "mount the engine's socket on purpose if a task is to have it",
+        "mount the engine's socket explicitly if a task needs it",
     ),
     done("user", &Text),
     ignored("userns_mode", OTHERS_SPACE),
     ignored("uts", OTHERS_SPACE),
     done("volumes", &Shape::List(&MOUNT, Some(identity::mount))),
-    ignored("volumes_from", "tasks share volumes by their names"),
+    ignored("volumes_from", "tasks share volumes by name"),
     done("working_dir", &Text),
     done("x-skep", &super::skep::SHAPE),
 ]);

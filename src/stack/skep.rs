@@ -99,14 +99,14 @@ pub fn apply(
             Some(Mode::ReplicatedJob(job)) => job.max_concurrent = Some(most),
             _ => {
                 let place = view.get("max_concurrent");
-                return Err(place.wrong("is for deploy.mode: replicated-job"));
+                return Err(place.wrong("requires deploy.mode: replicated-job"));
             }
         }
     }
     for key in ["role", "container"] {
         let place = view.get(key);
         if place.is_there() {
-            return Err(place.wrong("goes with network_mode: service:NAME"));
+            return Err(place.wrong("requires network_mode: service:NAME"));
         }
     }
     let endpoint = spec.endpoint.get_or_insert_default();
@@ -138,7 +138,7 @@ fn schedule(view: &View<'_>) -> Result<Option<Schedule>> {
     }
     let cron = view.get("cron");
     if cron.text().trim().is_empty() {
-        return Err(view.wrong("cron is missing, such as \"0 3 * * *\""));
+        return Err(view.wrong("cron is missing; expected an expression such as \"0 3 * * *\""));
     }
     let mut schedule = Schedule {
         cron: cron.text(),
@@ -163,7 +163,7 @@ pub fn backup(view: &View<'_>) -> Result<Option<VolumeBackup>> {
     }
     let cron = view.get("schedule").text();
     if cron.trim().is_empty() {
-        return Err(view.wrong("schedule is missing, such as \"0 4 * * *\""));
+        return Err(view.wrong("schedule is missing; expected an expression such as \"0 4 * * *\""));
     }
     Ok(Some(VolumeBackup {
         cron,
@@ -205,7 +205,7 @@ fn disconnect(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
     let never = view.get("on_disconnect").read(|word| match word {
         "replace" => Ok(false),
         "keep" => Ok(true),
-        _ => Err(format!("{word:?} is none of replace and keep")),
+        _ => Err(format!("expected replace or keep, got {word:?}")),
     })?;
     let after = view.get("replace_after").read(parse::duration)?;
     let when_back = view.get("when_back").choice()?;

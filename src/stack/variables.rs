@@ -71,13 +71,13 @@ impl Source<'_> {
                             let begins = written.len() - value.len() + 1;
                             let whole = rest.get(begins..).unwrap_or_default();
                             let (inside, behind) = quoted(whole, quote)
-                                .ok_or_else(|| self.wrong(at, "a quote is not closed"))?;
+                                .ok_or_else(|| self.wrong(at, "unterminated quote"))?;
                             let over = whole.len() - behind.len();
                             let over = whole.get(..over).unwrap_or_default();
                             line += over.matches('\n').count();
                             let (last, after) = behind.split_once('\n').unwrap_or((behind, ""));
                             if !matches!(last.trim_start().chars().next(), None | Some('#')) {
-                                return Err(self.wrong(at, "something follows the closing quote"));
+                                return Err(self.wrong(at, "unexpected text after the closing quote"));
                             }
                             next = after;
                             match quote {
@@ -144,8 +144,8 @@ impl Source<'_> {
         let made = interpolate::text(value, variables).map_err(|e| self.wrong(line, e))?;
         self.warnings.extend(unset.into_iter().map(|name| {
             format!(
-                "{}:{line}: the variable {name} is not set: it stands for an empty string; in \
-                 single quotes a dollar sign is one",
+                "{}:{line}: the variable {name} is not set: defaulting to an empty string; use \
+                 single quotes for a literal dollar sign",
                 self.file
             )
         }));
@@ -236,18 +236,18 @@ fn parts(text: &str) -> Result<String, &'static str> {
         rest = match c {
             '#' => break,
             '\'' => {
-                let (part, after) = after.split_once('\'').ok_or("a quote is not closed")?;
+                let (part, after) = after.split_once('\'').ok_or("unterminated quote")?;
                 made.push_str(part);
                 after
             }
             '"' => {
-                let end = closing(after).ok_or("a quote is not closed")?;
+                let end = closing(after).ok_or("unterminated quote")?;
                 let (part, after) = after.split_at(end);
                 let json = serde_json::from_str(&format!("\"{part}\""));
                 made.push_str(&match json {
                     Ok(text) => text,
                     Err(_) if part.contains("{{") => part.to_owned(),
-                    Err(_) => return Err("between double quotes, \\ begins an escape of JSON"),
+                    Err(_) => return Err("in double quotes, \\ must start a valid JSON escape"),
                 });
                 after.get(1..).unwrap_or_default()
             }
@@ -378,7 +378,7 @@ mod tests {
         let double = |n: usize| format!("A{}=$A{n}${{A{n}}}\n", n + 1);
         let text: String = (0..40).map(double).collect();
         let error = read(Rules::Compose, &format!("A0=0123456789abcdef\n{text}")).unwrap_err();
-        assert!(error.message.starts_with("with A"), "{error}");
+        assert!(error.message.starts_with("expanding A"), "{error}");
     }
 
     #[test]

@@ -63,7 +63,7 @@ impl<'a> View<'a> {
     /// Parses the scalar as a word of an enum.
     pub fn choice<T: Words>(&self) -> Result<Option<T>> {
         self.read(|word| {
-            T::from_word(word).ok_or_else(|| format!("{word:?} is none of {}", T::all_words()))
+            T::from_word(word).ok_or_else(|| format!("{word:?} is not one of {}", T::all_words()))
         })
     }
 
@@ -71,7 +71,7 @@ impl<'a> View<'a> {
     pub fn number<T: std::str::FromStr>(&self) -> Result<Option<T>> {
         self.read(|word| {
             word.parse()
-                .map_err(|_| format!("{word} is no number that is possible here"))
+                .map_err(|_| format!("{word} is not a valid number for this key"))
         })
     }
 

@@ -94,7 +94,7 @@ fn node(item: Item, source: &Source<'_>, key_at: Option<At>) -> Result<Node> {
             return Err(wrong(
                 &at,
                 "",
-                format!("unknown tag {tag}; there are !reset and !override"),
+                format!("unknown tag {tag}; expected !reset or !override"),
             ));
         }
         _ => Over::Merge,
@@ -140,7 +140,7 @@ impl<'de> Visitor<'de> for Reader {
     type Value = Raw;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value of a compose file")
+        f.write_str("a compose file value")
     }
 
     fn visit_unit<E>(self) -> std::result::Result<Raw, E> {

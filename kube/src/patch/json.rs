@@ -26,7 +26,7 @@ impl Used {
         self.carried_bytes += value.to_string().len();
         if self.carried_bytes > CARRIED_BYTES_MAX {
             return Err(Refused(format!(
-                "the patch copies and moves more than {} MiB: divide it into several",
+                "the patch copies or moves more than {} MiB; split it into several patches",
                 CARRIED_BYTES_MAX >> 20
             )));
         }
@@ -37,8 +37,8 @@ impl Used {
         self.shifted += items;
         if self.shifted > SHIFTED_MAX {
             return Err(Refused(format!(
-                "{path}: the patch inserts or removes too many items of long lists; replace a whole \
-                 list instead"
+                "{path}: the patch inserts or removes too many items in long lists; replace the \
+                 whole list instead"
             )));
         }
         Ok(())
@@ -48,7 +48,7 @@ impl Used {
 /// Applies the operations in order. If one fails, `target` is unspecified.
 pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
     let Value::Array(operations) = patch else {
-        return Err(Refused("a JSON patch is a list of operations".to_owned()));
+        return Err(Refused("a JSON patch must be a list of operations".to_owned()));
     };
     if operations.len() > OPERATIONS_MAX {
         return Err(Refused(format!(
@@ -60,7 +60,7 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
     for operation in operations {
         let text = |name: &str| operation.get(name).and_then(Value::as_str);
         let need = |name: &str| {
-            text(name).ok_or_else(|| Refused(format!("an operation of the patch has no {name}")))
+            text(name).ok_or_else(|| Refused(format!("a patch operation has no {name} field")))
         };
         let path = need("path")?;
         let value = || {
@@ -77,7 +77,7 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
             }
             "test" => {
                 if *find(target, path)? != value()? {
-                    return Err(Refused(format!("{path}: the value is not the tested one")));
+                    return Err(Refused(format!("{path}: test failed: the value does not match")));
                 }
             }
             "move" => {
@@ -96,7 +96,7 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
             }
             other => {
                 return Err(Refused(format!(
-                    "{other:?} is no operation of a JSON patch"
+                    "{other:?} is not a JSON patch operation"
                 )));
             }
         }
@@ -105,7 +105,7 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
 }
 
 fn nothing(path: &str) -> Refused {
-    Refused(format!("{path}: there is nothing at this path"))
+    Refused(format!("{path}: path not found"))
 }
 
 fn find<'a>(target: &'a mut Value, path: &str) -> Result<&'a mut Value, Refused> {
@@ -203,22 +203,22 @@ mod tests {
         for (operation, words) in [
             (
                 json!({"op": "remove", "path": "/x"}),
-                "nothing at this path",
+                "path not found",
             ),
             (
                 json!({"op": "add", "path": "/a/9", "value": 1}),
-                "nothing at this path",
+                "path not found",
             ),
             (
                 json!({"op": "test", "path": "/a/0", "value": 2}),
-                "not the tested one",
+                "test failed",
             ),
             (
                 json!({"op": "move", "from": "/b~1c", "path": "/b~1c/x"}),
                 "into itself",
             ),
             (json!({"op": "add", "path": "/a"}), "no value"),
-            (json!({"op": "sing", "path": "/a"}), "no operation"),
+            (json!({"op": "sing", "path": "/a"}), "not a JSON patch operation"),
             (json!({"path": "/a"}), "no op"),
         ] {
             let said = patched(&json!([operation])).unwrap_err().0;

@@ -17,7 +17,7 @@ const SAME_MAX: usize = 20;
 /// Applies a strategic merge patch to an object of the schema's `message`.
 pub fn strategic(message: &str, target: &mut Value, patch: &Value) -> Result<(), Refused> {
     let Value::Object(changes) = patch else {
-        return Err(Refused("a strategic merge patch is an object".to_owned()));
+        return Err(Refused("a strategic merge patch must be an object".to_owned()));
     };
     let Some(fields) = object(target) else {
         return Ok(());
@@ -29,7 +29,7 @@ pub fn strategic(message: &str, target: &mut Value, patch: &Value) -> Result<(),
             return Ok(());
         }
         Some("merge") | None => {}
-        Some(other) => return Err(Refused(format!("$patch: {other:?} is no directive"))),
+        Some(other) => return Err(Refused(format!("$patch: unknown directive {other:?}"))),
     }
     if let Some(Value::Array(kept)) = changes.get("$retainKeys") {
         let kept: BTreeSet<&str> = kept.iter().filter_map(Value::as_str).collect();
@@ -126,7 +126,7 @@ fn items(
         let value = change.get(key).filter(|value| !value.is_null());
         let value = value.ok_or_else(|| {
             Refused(format!(
-                "{name}: an item has no {key}, by which it would be found"
+                "{name}: an item is missing its merge key {key}"
             ))
         })?;
         let same = known.entry(value.to_string()).or_default();
@@ -297,7 +297,7 @@ mod tests {
         let mut target = json!({});
         let patch = json!({"spec": {"ports": [{"name": "http"}]}});
         let refused = strategic("Service", &mut target, &patch).unwrap_err();
-        assert!(refused.0.contains("no port"), "{refused}");
+        assert!(refused.0.contains("missing its merge key port"), "{refused}");
     }
 
     proptest! {

@@ -152,7 +152,7 @@ impl Inflater {
             match status {
                 TINFLStatus::NeedsMoreInput if input.is_empty() => return Ok(block),
                 TINFLStatus::NeedsMoreInput | TINFLStatus::HasMoreOutput => {}
-                TINFLStatus::Done => return Err(Malformed("the headers' compression ends")),
+                TINFLStatus::Done => return Err(Malformed("the compressed header stream ended unexpectedly")),
                 _ => return Err(CORRUPT),
             }
         }
@@ -177,11 +177,11 @@ impl Inflater {
         }
         self.position = dictionary.len();
         let rest = rest.strip_prefix(&DICTIONARY_ID);
-        rest.ok_or(Malformed("the headers need another dictionary"))
+        rest.ok_or(Malformed("the headers use an unknown compression dictionary"))
     }
 }
 
-const CORRUPT: Malformed = Malformed("the headers cannot be inflated");
+const CORRUPT: Malformed = Malformed("failed to decompress the headers");
 const TOO_LONG: Malformed = Malformed("the headers are too long");
 
 #[cfg(test)]
@@ -263,7 +263,7 @@ mod tests {
         assert_eq!(refused(b"GET / HTTP/1.1"), CORRUPT);
         let other = refused(&[0x78, 0xf9, 1, 2, 3, 4]);
         assert!(other.0.contains("dictionary"), "{other}");
-        assert!(refused(&[0x78, 1, 3, 0]).0.contains("ends"));
+        assert!(refused(&[0x78, 1, 3, 0]).0.contains("ended"));
         let copies = [plain(b"a", true), endless()].concat();
         assert_eq!(refused(&copies), TOO_LONG);
     }

@@ -154,7 +154,7 @@ impl Connection {
                 continue;
             }
             if [a, b] != [0x80, 3] {
-                return Err(Malformed("the frame is not one of SPDY/3"));
+                return Err(Malformed("not a SPDY/3 frame"));
             }
             if length > CONTROL_BYTES_MAX {
                 return Err(Malformed("the frame is too long"));
@@ -207,7 +207,7 @@ impl Connection {
         Ok(Some(match kind {
             OPEN => {
                 if number % 2 == 0 || number <= self.latest {
-                    return Err(Malformed("the stream's number is not a new one"));
+                    return Err(Malformed("invalid or reused stream id"));
                 }
                 self.latest = number;
                 // Related stream and priority.
@@ -231,7 +231,7 @@ impl Connection {
             RESET => Event::Reset(number),
             PING => Event::Ping(whole),
             GO_AWAY => Event::GoAway,
-            _ => return Err(Malformed("the frame has an unknown type")),
+            _ => return Err(Malformed("unknown frame type")),
         }))
     }
 

@@ -125,11 +125,11 @@ fn what_breaks_the_protocol_is_refused() {
     let refused = |bytes: &[u8]| events(bytes, 5).1.unwrap_err().0;
     assert!(refused(b"\x80\x02\0\x01\0\0\0\0").contains("SPDY/3"));
     assert!(refused(b"\x80\x03\0\x01\0\xff\0\0").contains("too long"));
-    assert!(refused(&control(REPLY, &[&[0; 4]])).contains("unknown type"));
+    assert!(refused(&control(REPLY, &[&[0; 4]])).contains("unknown frame type"));
     assert!(refused(&control(RESET, &[&[0; 3]])).contains("too short"));
-    assert!(refused(&open(2, &[], true)).contains("new one"));
+    assert!(refused(&open(2, &[], true)).contains("reused stream id"));
     let twice = [open(3, &[], true), open(1, &[], false)].concat();
-    assert!(refused(&twice).contains("new one"));
+    assert!(refused(&twice).contains("reused stream id"));
     let mut cut = open(1, &[("a", "b")], true);
     // The value's length.
     let at = cut.len() - 2;

@@ -29,12 +29,12 @@ impl<'a> Allowance<'a> {
     pub fn take(&self, bytes: usize) -> Result<()> {
         let left = self.left.get().checked_sub(bytes).ok_or_else(|| {
             let message = format!(
-                "its variables, arguments, labels and mounts have more than {BYTES_MAX} bytes, once \
-                 $(NAME) and the names of ConfigMaps are filled in"
+                "its variables, arguments, labels and mounts exceed {BYTES_MAX} bytes after \
+                 expanding $(NAME) and ConfigMap names"
             );
             Error::invalid(self.who, message).hint(
-                "look for variables that name each other several times, and for what each of many \
-                 containers repeats",
+                "look for variables that reference each other repeatedly, and for values repeated \
+                 across many containers",
             )
         })?;
         self.left.set(left);

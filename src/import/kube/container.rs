@@ -71,7 +71,7 @@ impl Import {
             for (kind, word) in words {
                 let Some(amount) = units::quantity(word) else {
                     self.remarks
-                        .say(who, format!("{kind}: {word} is left out: it is no amount"));
+                        .say(who, format!("{kind}: {word} is left out: it is not a valid quantity"));
                     continue;
                 };
                 match kind.as_str() {
@@ -116,8 +116,8 @@ impl Import {
             (Some(user), None) => user.to_string().into(),
             (None, Some(group)) => {
                 let text = format!(
-                    "runAsGroup {group} is left out: a group goes with a user, as in \
-                     user: \"UID:{group}\", and the image says which user that is"
+                    "runAsGroup {group} is left out: a group requires a user; set user: \
+                     \"UID:{group}\" with the image's UID"
                 );
                 self.remarks.say(common.who, text);
                 Text::default()
@@ -126,7 +126,8 @@ impl Import {
         };
         service.privileged = *own.privileged;
         if *own.privileged {
-            let text = "runs only on nodes that allow it: skep node update --allow privileged NODE";
+            let text = "runs only on nodes that allow privileged containers: skep node update --allow \
+                 privileged NODE";
             self.remarks.say(common.who, text);
         }
         service.read_only = *own.read_only_root_filesystem;
@@ -142,7 +143,7 @@ impl Import {
         match profile {
             "Unconfined" => service.security_opt.push("seccomp=unconfined".into()),
             "Localhost" => {
-                let text = "its seccomp profile is left out: security_opt takes seccomp=FILE";
+                let text = "its seccomp profile is left out: set seccomp=FILE in security_opt";
                 self.remarks.say(common.who, text);
             }
             _ => {}
@@ -198,7 +199,7 @@ impl Import {
                         task is given connections and found to be alive";
             self.remarks.say(who, text);
         } else if alive.is_none() {
-            let text = "its readinessProbe is its healthcheck: a task that fails it is replaced";
+            let text = "its readinessProbe becomes its healthcheck: a task that fails it is replaced";
             self.remarks.say(who, text);
         }
         let starting = container.startup_probe.as_ref().map_or(0, |p: &Probe| {

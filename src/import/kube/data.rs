@@ -107,7 +107,7 @@ fn decoded(who: &str, key: &str, value: &str) -> Result<Vec<u8>> {
     let value: String = value.split_whitespace().collect();
     STANDARD
         .decode(value)
-        .map_err(|e| Error::invalid(who, format!("data.{key} is no base64: {e}")))
+        .map_err(|e| Error::invalid(who, format!("data.{key} is not valid base64: {e}")))
 }
 
 #[cfg(test)]

@@ -163,9 +163,9 @@ impl Import {
                 let text = value.text.as_str();
                 let own = format!(".{}.svc", pod.namespace);
                 if text.contains(".svc") && (pod.namespace.is_empty() || !text.contains(&own)) {
-                    let text = "variables name services as NAME.NAMESPACE.svc: that leads to \
-                                services of a stack called NAMESPACE, on whose network the tasks \
-                                have to be";
+                    let text = "variables refer to services as NAME.NAMESPACE.svc: such names resolve to \
+                         services in the stack NAMESPACE, and only for tasks on that stack's \
+                         network";
                     self.remarks.say(who, text);
                 }
                 environment.set(&variable.name, value);

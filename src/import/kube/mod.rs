@@ -89,7 +89,7 @@ struct Import {
 /// Converts a manifest to a stack.
 pub fn import(text: &str) -> Result<Imported> {
     let documents = read::documents(text).map_err(|error| match text.contains("{{") {
-        true => error.hint("templates have to be filled in: helm template … | skep import kube -"),
+        true => error.hint("render the templates first: helm template … | skep import kube -"),
         false => error,
     })?;
     let mut objects = Vec::new();
@@ -143,7 +143,7 @@ fn flatten(document: Value, objects: &mut Vec<Value>, depth: usize) -> Result<()
             "FILE",
             format!("document {} has no kind", objects.len() + 1),
         )
-        .hint("objects of Kubernetes are understood, as kubectl apply takes them"));
+        .hint("expected Kubernetes objects, as accepted by kubectl apply"));
     }
     if !kind.ends_with("List") || depth > DEPTH_MAX {
         objects.push(document);
@@ -178,7 +178,7 @@ impl Import {
             }
             _ => {
                 let all: Vec<&str> = spaces.into_iter().collect();
-                let text = "are one stack here: import them one by one to keep them apart";
+                let text = "are merged into one stack: import them separately to keep them apart";
                 self.remarks
                     .say(&format!("namespaces {}", all.join(" and ")), text);
             }
@@ -262,10 +262,10 @@ impl Import {
         let deploys = ["pre-install", "post-install", "pre-upgrade", "post-upgrade"];
         let is_elsewhen = !when.split(',').any(|w| deploys.contains(&w.trim()));
         let text = match is_elsewhen {
-            true => format!("is left out: it is a hook that Helm runs at {when}, not at a deploy"),
+            true => format!("is left out: it is a Helm hook that runs at {when}, not on deploy"),
             false => format!(
-                "is a hook that Helm runs at {when}: here it runs when the stack is deployed, and \
-                 services that need it first say so by depends_on"
+                "is a Helm hook that runs at {when}: here it runs when the stack is deployed; \
+                 services that must wait for it need depends_on"
             ),
         };
         self.remarks.say(who, text);
@@ -293,7 +293,7 @@ impl Import {
         std::mem::take(&mut self.objects).tell(UNSUPPORTED_KEYS, &mut self.remarks);
         for who in self.shelf.unused() {
             self.remarks
-                .say(&who, "is left out: no container here uses it");
+                .say(&who, "is left out: no container uses it");
         }
         if !self.file.secrets.is_empty() {
             self.remarks.say(

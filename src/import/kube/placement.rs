@@ -58,8 +58,8 @@ impl Import {
                 }
             }
             _ => {
-                let text = "its node affinity is left out: constraints all have to be met, and it \
-                            has alternatives; give the nodes a label of their own";
+                let text = "its node affinity is left out: it has alternatives, but constraints must all \
+                     match; give the nodes a common label instead";
                 self.remarks.say(who, text);
             }
         }
@@ -69,7 +69,8 @@ impl Import {
             term.label_selector.settle();
             if !is_own {
                 let text =
-                    "is not kept away from others: x-skep.anti_affinity names their services";
+                    "its anti-affinity to other workloads is left out: list their services in \
+                     x-skep.anti_affinity";
                 self.remarks.say(who, text);
             } else if *term.topology_key == *HOSTNAME {
                 placement.max_replicas_per_node = Some(1);
@@ -88,7 +89,8 @@ impl Import {
                 });
             }
             if *spread.when_unsatisfiable == *"DoNotSchedule" {
-                let text = "is spread as evenly as can be, and runs where it cannot";
+                let text = "is spread as evenly as possible, but still runs if an even spread is \
+                     impossible";
                 self.remarks.say(who, text);
             }
         }
@@ -107,8 +109,8 @@ impl Import {
             ("DoesNotExist", _) => self.constraint(who, key, "!=", "", placement),
             (operator, _) => {
                 let text = format!(
-                    "the affinity to nodes by {key} ({operator}) is left out: a constraint compares \
-                     with one value"
+                    "the node affinity on {key} ({operator}) is left out: a constraint can only \
+                     compare against one value"
                 );
                 self.remarks.say(who, text);
             }
@@ -144,7 +146,7 @@ impl Import {
     fn label(&mut self, who: &str, key: &str, value: &str) -> String {
         let short = short(key);
         let text = format!(
-            "asks nodes for the label {short}={value}: skep node update --label-add \
+            "requires the node label {short}={value}: skep node update --label-add \
              {short}={value} NODE"
         );
         self.remarks.say(who, text);

@@ -95,7 +95,7 @@ impl Import {
                 service.depends_on = std::mem::take(&mut waits);
             } else if is_first {
                 let text = format!(
-                    "{} starts when {} has started, not before it",
+                    "{} starts after {} has started, not before it",
                     container.name, first.name
                 );
                 self.remarks.say(who, text);

@@ -84,7 +84,7 @@ impl Import {
         let (name, spec) = (&*service.metadata.name, &service.spec);
         if *spec.kind == *"ExternalName" {
             spec.settle();
-            let text = format!("is left out: call {} by its own name", spec.external_name);
+            let text = format!("is left out: connect to {} directly", spec.external_name);
             return self.remarks.say(who, text);
         }
         let found = match spec.selector.is_empty() {
@@ -96,7 +96,7 @@ impl Import {
         };
         let Some((&index, others)) = found.split_first() else {
             spec.settle();
-            let text = "is left out: it selects no workload of the file";
+            let text = "is left out: it selects no workload in the file";
             return self.remarks.say(who, text);
         };
         if !others.is_empty() {
@@ -106,7 +106,7 @@ impl Import {
             if others.len() > NAMED_MAX {
                 names.push_str(" and others");
             }
-            let text = format!("leads to one service only: not to {names}");
+            let text = format!("routes to only one service, not to {names}");
             self.remarks.say(who, text);
         }
         let Some(made) = self.made.get_mut(index) else {
@@ -127,7 +127,7 @@ impl Import {
                     ports.push((number, port));
                 }
                 None => {
-                    let text = format!("port {} is left out: no container has it", port.port);
+                    let text = format!("port {} is left out: no container exposes it", port.port);
                     self.remarks.say(who, text);
                 }
             }
@@ -184,7 +184,7 @@ impl Import {
         let place = (target.to_owned(), format!("{wanted}{protocol}"));
         match self.leads.get(&place) {
             Some(known) if *known != rule => {
-                let text = format!("port {wanted} leads where it does in another Service: {known}");
+                let text = format!("port {wanted} keeps the mapping from another Service: {known}");
                 self.remarks.say(who, text);
             }
             Some(_) => {}
@@ -203,7 +203,7 @@ impl Import {
             return;
         }
         if self.file.services.contains_key(name) {
-            let text = format!("is called {target} here: there is another service called {name}");
+            let text = format!("is named {target} here, because another service is already named {name}");
             return self.remarks.say(who, text);
         }
         if let Some(service) = self.file.services.get_mut(target) {
@@ -219,14 +219,14 @@ impl Import {
             _ => return,
         };
         if kind == "LoadBalancer" {
-            let text = "is published on every node: a load balancer before them is not made";
+            let text = "is published on every node: no external load balancer is created";
             self.remarks.say(who, text);
         }
         let taken = self.published.get_or_insert_with(|| publishers(&self.file));
         let place = (published.to_string(), protocol(&port.protocol));
         if let Some(other) = taken.get(&place).filter(|_| published > 0) {
             let text = format!(
-                "port {}/{} is not published again: {other} has it",
+                "port {}/{} is not published again: it is in use by {other}",
                 place.0, place.1
             );
             return self.remarks.say(who, text);
@@ -248,7 +248,7 @@ impl Import {
         spec.settle();
         let target = &spec.scale_target_ref;
         let Some(made) = self.of_name(&target.kind, &target.name) else {
-            let text = "is left out: what it scales is not in the file";
+            let text = "is left out: its scale target is not in the file";
             return self.remarks.say(who, text);
         };
         let services: Vec<String> = made.services.iter().map(|(name, _)| name.clone()).collect();
@@ -264,8 +264,8 @@ impl Import {
                 ("cpu", Some(_)) => &mut scale.cpu,
                 ("memory", Some(_)) => &mut scale.memory,
                 _ => {
-                    let text = "one of its metrics is left out: only the average use of CPU and \
-                                memory is carried over; --scale-prometheus can take a query";
+                    let text = "one of its metrics is left out: only average CPU and memory usage are \
+                         imported; use --scale-prometheus for a custom query";
                     self.remarks.say(who, text);
                     continue;
                 }
@@ -286,7 +286,7 @@ impl Import {
                 .is_some_and(|seconds| seconds > 0)
         {
             let text =
-                "of its behavior, only the window before replicas are removed is carried over";
+                "only the scale-down stabilisation window of its behavior is imported";
             self.remarks.say(who, text);
         }
         for name in &services {
@@ -306,7 +306,7 @@ impl Import {
         let is_selected = |m: &ConvertedWorkload| spec.selector.selects(&m.labels);
         let found = self.with_labels(&spec.selector.match_labels, is_selected, 1);
         let Some(made) = found.first().and_then(|place| self.made.get(*place)) else {
-            let text = "is left out: it selects no workload of the file";
+            let text = "is left out: it selects no workload in the file";
             return self.remarks.say(who, text);
         };
         for (name, _) in &made.services {
@@ -322,8 +322,8 @@ impl Import {
                 (None, None) => continue,
             };
             if most == 0 {
-                let text = "lets no task be moved: a drain of its node would never end, so one may \
-                            be";
+                let text = "allows no disruptions, so a node drain would never finish: one is allowed \
+                     instead";
                 self.remarks.say(who, text);
             }
             service.skep.max_unavailable = Some(most.max(1));

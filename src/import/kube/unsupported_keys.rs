@@ -21,14 +21,14 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     silent("metadata.name", "*"),
     told(
         "emptyDir.sizeLimit",
-        "volumes have no limit of their own: the disk of their node has",
+        "volumes have no size limit other than their node's disk",
     ),
     // Fields of workloads.
     silent("spec.selector", "*"),
     LeftOut {
         key: "revisionHistoryLimit",
         usual: "10",
-        why: "a service can go back to the spec that it had before",
+        why: "a service can roll back to its previous spec",
     },
     // That tasks start together has a remark of its own.
     silent("podManagementPolicy", "*"),
@@ -39,11 +39,11 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     LeftOut {
         key: "spec.suspend",
         usual: "false",
-        why: "skep service stop NAME keeps a job from running",
+        why: "use skep service stop NAME to suspend a job",
     },
     told(
         "activeDeadlineSeconds",
-        "a job runs until it ends: let the program end itself",
+        "jobs have no deadline: make the program time out itself",
     ),
     told(
         "ttlSecondsAfterFinished",
@@ -51,7 +51,7 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     ),
     told(
         "startingDeadlineSeconds",
-        "a run that nobody could start in time is made up for once",
+        "a missed run is started late, once",
     ),
     silent("failedJobsHistoryLimit", "*"),
     told(
@@ -60,7 +60,7 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     ),
     told(
         "persistentVolumeClaimRetentionPolicy",
-        "volumes stay until skep volume rm deletes them",
+        "volumes are kept until deleted with skep volume rm",
     ),
     // Fields of pods.
     LeftOut {
@@ -87,14 +87,14 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     ),
     told(
         "priorityClassName",
-        "x-skep.priority is a number, the highest is placed first",
+        "set x-skep.priority to a number; the highest is scheduled first",
     ),
     silent("spec.priority", "0"),
     silent("preemptionPolicy", "*"),
-    told("subdomain", "tasks are found by the name of their service"),
+    told("subdomain", "tasks are resolved by their service name"),
     told(
         "shareProcessNamespace",
-        "each container has processes of its own",
+        "each container has its own process namespace",
     ),
     silent("restartPolicy", "*"),
     // Fields of containers.
@@ -118,15 +118,15 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     told("grpc", "write a healthcheck that the container can run"),
     told(
         "valueFrom.resourceFieldRef",
-        "a container reads its limits from /sys/fs/cgroup",
+        "a container can read its limits from /sys/fs/cgroup",
     ),
     told(
         "runAsNonRoot",
-        "it is only a check: user says whom the container runs as",
+        "it is only a check: set user to choose the container's user",
     ),
     silent("procMount", "Default"),
     silent("fsGroupChangePolicy", "*"),
-    told("seLinuxOptions", "security_opt: [\"label=…\"] says it"),
+    told("seLinuxOptions", "use security_opt: [\"label=…\"] instead"),
     // Fields of Kubernetes Services.
     silent("spec.ports.nodePort", "*"),
     silent("clusterIPs", "*"),
@@ -140,7 +140,7 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     LeftOut {
         key: "sessionAffinity",
         usual: "None",
-        why: "each connection of a client may lead to another task",
+        why: "each connection from a client may reach a different task",
     },
     silent("sessionAffinityConfig", "*"),
     // Fields of ConfigMaps and Secrets.
@@ -156,18 +156,19 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
 pub fn instead(kind: &str) -> &'static str {
     match kind {
         "Ingress" | "IngressClass" | "Gateway" | "HTTPRoute" | "IngressRoute" => {
-            "run a proxy such as Traefik or Caddy as a service, and let it publish the port"
+            "run a proxy such as Traefik or Caddy as a service and publish its port"
         }
         "Namespace" => "a stack is a space of its own",
         "ServiceAccount" | "Role" | "RoleBinding" | "ClusterRole" | "ClusterRoleBinding" => {
             "tasks are given no access to the swarm"
         }
-        "NetworkPolicy" => "services meet only on the networks that they share",
+        "NetworkPolicy" => "services can only reach each other on shared networks",
         "PersistentVolume" | "StorageClass" => {
-            "volumes are made where a task needs them; driver and driver_opts say how"
+            "volumes are created where a task needs them; configure them with driver and \
+             driver_opts"
         }
         "ResourceQuota" | "LimitRange" => "each service has its own limits",
-        "PriorityClass" => "x-skep.priority of a service says who is placed first",
+        "PriorityClass" => "set x-skep.priority on a service to schedule it first",
         _ => "a stack has nothing like it",
     }
 }

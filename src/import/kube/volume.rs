@@ -153,8 +153,8 @@ impl Import {
         common.allowance.take(owner.name().len())?;
         let (space, bindings) = self.bindings(&common.pod.metadata.namespace);
         let source = bindings.bind(owner, |_| true).ok_or_else(|| {
-            let why = format!("its claims {}-N are those of other workloads", owner.name());
-            Error::invalid(common.who, why).hint("give its volumeClaimTemplates other names")
+            let why = format!("its claims {}-N belong to other workloads", owner.name());
+            Error::invalid(common.who, why).hint("rename its volumeClaimTemplates")
         })?;
         let is_of_pod = match owner {
             Owner::Claim(name) => bindings.template_of(name).is_some(),
@@ -177,8 +177,8 @@ impl Import {
             ..file::Volume::default()
         });
         if common.volumes.is_global {
-            let text = "its pods share no claim: each node has a volume of its own, unless another \
-                        workload mounts the claim too";
+            let text = "its pods do not share a claim: each node has its own volume, unless another \
+                 workload also mounts the claim";
             self.remarks.say(common.who, text);
         } else {
             volume
@@ -270,7 +270,7 @@ impl Import {
                 made
             } else {
                 if *empty.medium == *"Memory" {
-                    let text = format!("{} is on disk, since several mounts share it", mount.name);
+                    let text = format!("{} is stored on disk, because several mounts share it", mount.name);
                     self.remarks.say(who, text);
                 }
                 // Unless the whole volume is mounted too, each folder is a volume.
@@ -325,8 +325,8 @@ impl Import {
         }
         if sources.is_empty() {
             let text = format!(
-                "the volume {} is left out: volumes, paths, memory, configs and secrets can be \
-                 mounted",
+                "the volume {} is left out: only volumes, host paths, tmpfs, configs and secrets \
+                 can be mounted",
                 mount.name
             );
             self.remarks.say(common.who, text);
@@ -388,7 +388,7 @@ impl Import {
                 continue;
             };
             let Some(data) = contents.get(&*item.key) else {
-                let text = format!("{} {name} has no {}", kind.word(), item.key);
+                let text = format!("{} {name} has no key {}", kind.word(), item.key);
                 self.remarks.say(who, text);
                 continue;
             };
@@ -432,9 +432,9 @@ impl Import {
             _ => File::keep(contents, &format!("{object}-{key}"), stored),
         };
         let remark = match text {
-            Some("") => "holds an empty line, for it cannot hold nothing".to_owned(),
+            Some("") => "contains a blank line, because it cannot be empty".to_owned(),
             Some(_) => return name,
-            None => format!("is no text: make it by skep {word} create {name} FILE"),
+            None => format!("is not text: create it with skep {word} create {name} FILE"),
         };
         self.remarks.say(&format!("{word} {name}"), remark);
         name

@@ -45,7 +45,7 @@ impl Import {
             service.skep.progress_deadline = crate::import::units::seconds(deadline);
         }
         if *spec.update_strategy.kind == *"OnDelete" {
-            let text = "updateStrategy OnDelete is left out: a changed service is rolled out";
+            let text = "updateStrategy OnDelete is left out: service changes are always rolled out";
             self.remarks.say(who, text);
         }
         if kind == "StatefulSet" && spec.replicas.is_some_and(|replicas| replicas > 1) {
@@ -83,7 +83,7 @@ impl Import {
             .find_map(|prefix| cron.strip_prefix(prefix)?.split_once(' '));
         let (timezone, cron) = zone.unwrap_or((&*spec.time_zone, cron));
         if timezone.is_empty() {
-            let text = "the schedule is in UTC: x-skep.schedule.timezone says another time zone";
+            let text = "the schedule is in UTC: set x-skep.schedule.timezone for another time zone";
             self.remarks.say(who, text);
         }
         Schedule {

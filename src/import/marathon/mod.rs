@@ -78,14 +78,14 @@ impl Import {
         let id = absolute(group, &app.id);
         units::check_given("app", &id)?;
         if depth > DEPTH_MAX {
-            return Err(Error::invalid(id, "groups are nested too deep"));
+            return Err(Error::invalid(id, "groups are nested too deeply"));
         }
         if !(app.apps.is_empty() && app.groups.is_empty()) {
             for inner in app.apps.iter().chain(&app.groups) {
                 self.app(&id, inner, depth + 1)?;
             }
             if !app.dependencies.is_empty() {
-                let text = "dependencies of a group are left out: depends_on is of services";
+                let text = "group dependencies are left out: depends_on only applies to services";
                 self.remarks.say(&format!("group {id}"), text);
             }
             return Ok(());
@@ -314,7 +314,7 @@ impl Import {
         };
         if app.health_checks.len() > 1 {
             app.health_checks.iter().skip(1).for_each(Field::settle);
-            let text = "has one healthcheck: its other checks are left out";
+            let text = "only one healthcheck is supported: its other checks are left out";
             self.remarks.say(who, text);
         }
         let port = check.port.or(ports.get(*check.port_index).copied());
@@ -380,7 +380,7 @@ impl Import {
                 mount.source = (&volume.host_path).into();
             } else {
                 let text = format!(
-                    "the volume at {} is left out: {:?} is no path of a host",
+                    "the volume at {} is left out: {:?} is not a host path",
                     volume.container_path, &*volume.host_path
                 );
                 self.remarks.say(who, text);

@@ -154,21 +154,21 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     told("storeUrls", "put the files into the image, or into configs"),
     told(
         "acceptedResourceRoles",
-        "constraints say which nodes take tasks",
+        "use constraints to select nodes",
     ),
     told(
         "residency",
-        "a task with a volume of its own goes back to the node that has it",
+        "a task with its own volume returns to the node that holds it",
     ),
     told(
         "ipAddress",
-        "services of the stack reach each other by name",
+        "services in the stack reach each other by name",
     ),
     told(
         "readinessChecks",
-        "one healthcheck says whether a task is given connections",
+        "a single healthcheck decides whether a task receives connections",
     ),
-    told("pods", "write each of its containers as an app"),
+    told("pods", "define each of its containers as an app"),
     told(
         "credential",
         "log in to the registry and deploy with --with-registry-auth",

@@ -27,7 +27,7 @@ impl Import {
         for line in &task.config.volumes {
             let (text, unknown) = facts.fill(line, false);
             if !unknown.is_empty() {
-                let text = format!("the volume {line} is left out: nobody here fills it in");
+                let text = format!("the volume {line} is left out: its variables cannot be expanded");
                 self.remarks.say(who, text);
                 continue;
             }
@@ -40,7 +40,7 @@ impl Import {
                 kind => {
                     mount.settle();
                     let text =
-                        format!("the mount of type {kind} is left out: there is no such type");
+                        format!("the mount of type {kind} is left out: unsupported mount type");
                     self.remarks.say(who, text);
                     continue;
                 }
@@ -65,7 +65,7 @@ impl Import {
         for mount in &task.volume_mounts {
             let Some(volume) = group.volumes.get(&*mount.volume) else {
                 let text = format!(
-                    "the mount of {} is left out: the group has none",
+                    "the mount of {} is left out: the group has no such volume",
                     mount.volume
                 );
                 self.remarks.say(who, text);
@@ -99,7 +99,7 @@ impl Import {
     fn volume(&mut self, who: &str, line: &str, task: &Task, service: &mut Service) {
         let mut parts = line.split(':');
         let (Some(source), Some(target)) = (parts.next(), parts.next()) else {
-            let text = format!("the volume {line} is left out: it has no source and target");
+            let text = format!("the volume {line} is left out: expected SOURCE:TARGET");
             return self.remarks.say(who, text);
         };
         let read_only = parts
@@ -122,7 +122,7 @@ impl Import {
         }
         let is_path = source.starts_with('/');
         if !is_path && source.contains('/') {
-            let text = format!("the volume {line} is left out: a task has no folder of its own");
+            let text = format!("the volume {line} is left out: there is no task directory for relative paths");
             return self.remarks.say(who, text);
         }
         let source = match is_path {

@@ -37,7 +37,8 @@ struct Import {
 pub fn import(text: &str) -> Result<Imported> {
     let as_json = |error: Error| {
         error
-            .hint("a job is read as JSON: nomad job run -output FILE.hcl, or nomad job inspect JOB")
+            .hint("the job must be JSON: use nomad job run -output FILE.hcl, or nomad job inspect \
+                 JOB")
     };
     let documents = read::documents(text).map_err(as_json)?;
     let mut import = Import::default();
@@ -156,7 +157,7 @@ impl Import {
                 && *lifecycle.hook == *"poststop"
             {
                 let text = format!(
-                    "the task {} is left out: nothing runs after a task",
+                    "the task {} is left out: poststop tasks are not supported",
                     task.name
                 );
                 self.remarks.say(&who, text);
@@ -209,8 +210,8 @@ impl Import {
             }
             None => {
                 let text = format!(
-                    "the constraint on {left} is left out: label the nodes and constrain to \
-                     node.labels"
+                    "the constraint on {left} is left out: label the nodes and use a node.labels \
+                     constraint"
                 );
                 self.remarks.say(who, text);
             }
@@ -229,7 +230,7 @@ impl Import {
             // Spreading over nodes needs no setting, because Skep's scheduler does it by default.
             None if spread.attribute.contains("unique") => {}
             None => {
-                let text = format!("is not spread over {}: nodes have labels", spread.attribute);
+                let text = format!("is not spread over {}: spread over a node label instead", spread.attribute);
                 self.remarks.say(who, text);
             }
         }

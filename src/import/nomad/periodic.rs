@@ -40,7 +40,7 @@ fn expression(spec: &str, who: &str, remarks: &mut Remarks) -> String {
     if let [.., day, _, weekday] = fields.as_slice()
         && (day.contains(['L', 'l', 'W', 'w']) || weekday.contains(['L', 'l', '#']))
     {
-        let text = format!("{spec:?} has L, W or #, which a deploy refuses: name the days instead");
+        let text = format!("{spec:?} uses L, W or #, which a deploy rejects: list the days instead");
         remarks.say(who, text);
     }
     fields.join(" ")

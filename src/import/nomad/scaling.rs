@@ -22,12 +22,12 @@ impl Import {
         if scaling.enabled == Some(false) {
             return self
                 .remarks
-                .say(who, "its scaling is disabled, and left out");
+                .say(who, "its scaling is left out: it is disabled");
         }
         if service.deploy.mode.ends_with("-job") {
             return self
                 .remarks
-                .say(who, "its scaling is left out: a job has no load to follow");
+                .say(who, "its scaling is left out: jobs cannot be autoscaled");
         }
         let policy = &scaling.policy;
         let mut scale = Scale {
@@ -42,23 +42,23 @@ impl Import {
                 Ok(Target::Cpu(percent)) => scale.cpu = percent,
                 Ok(Target::Memory(percent)) => scale.memory = percent,
                 Err(why) => {
-                    let text = format!("the check {name} of its scaling is left out: {why}");
+                    let text = format!("the scaling check {name} is left out: {why}");
                     self.remarks.say(who, text);
                 }
             }
         }
         if scale.cpu.is_empty() && scale.memory.is_empty() {
-            let text = "does not scale by load, because no measure is left: x-skep.scale takes one";
+            let text = "is not autoscaled, because no supported metric remains: set one in x-skep.scale";
             return self.remarks.say(who, text);
         }
         if scaling.min == Some(0) {
-            let text = "scales down to one task: x-skep.scale.min says how many there are at least";
+            let text = "scales down to one task, not zero: x-skep.scale.min sets the minimum";
             self.remarks.say(who, text);
         }
         let has_cores = group.tasks.iter().any(|task| *task.resources.cores > 0);
         if !scale.cpu.is_empty() && !has_cores {
-            let text = "scales by CPU use in percent of one CPU: MHz are not carried over, and \
-                        reservations.cpus is another base";
+            let text = "scales on CPU usage as a percentage of one CPU: MHz are not imported; set \
+                 reservations.cpus to change the baseline";
             self.remarks.say(who, text);
         }
         // The number of replicas stays unset, because scaling by load sets it.
@@ -85,16 +85,16 @@ fn target(check: &Value) -> Result<Target, String> {
         .next()
         .unwrap_or(("", &Value::Null));
     if strategy != "target-value" {
-        return Err(format!("there is no strategy {strategy}, only targets"));
+        return Err(format!("unsupported strategy {strategy}; only target-value is supported"));
     }
     let target = &settings["target"];
     let number = target.as_f64().or_else(|| target.as_str()?.parse().ok());
     let number = number.filter(|number| *number >= 1.0);
-    let number = number.ok_or_else(|| "its target is no number above 1".to_owned())?;
+    let number = number.ok_or_else(|| "its target must be a number of at least 1".to_owned())?;
     if !matches!(source, "" | "nomad-apm") {
         return Err(format!(
-            "a query to {source} needs its server: x-skep.scale.prometheus takes a number for the \
-             whole service, here {query}"
+            "a {source} query needs a server address: set x-skep.scale.prometheus with a query \
+             for the whole service, here {query}"
         ));
     }
     // The names of the group and the job may follow the metric.
@@ -104,7 +104,7 @@ fn target(check: &Value) -> Result<Target, String> {
         "avg_cpu" | "avg_cpu-allocated" => Ok(Target::Cpu(percent)),
         "avg_memory-allocated" => Ok(Target::Memory(percent)),
         _ => Err(format!(
-            "there is no measure {query}, only average CPU and memory use"
+            "unsupported metric {query}; only average CPU and memory usage are supported"
         )),
     }
 }

@@ -144,7 +144,8 @@ impl Import {
             service.sysctls.insert(name.clone(), value.into());
         }
         if *config.privileged {
-            let text = "runs only on nodes that allow it: skep node update --allow privileged NODE";
+            let text = "runs only on nodes that allow privileged containers: skep node update --allow \
+                 privileged NODE";
             self.remarks.say(who, text);
         }
     }
@@ -167,7 +168,7 @@ impl Import {
                 }];
             } else {
                 let text = format!(
-                    "the device {} is left out: devices of a service name paths",
+                    "the device {} is left out: service devices are specified by path",
                     device.name
                 );
                 self.remarks.say(who, text);
@@ -252,14 +253,13 @@ impl Import {
                 }
                 Some(_) => {
                     check.settle();
-                    let text = "has one healthcheck: its other checks are left out";
+                    let text = "only one healthcheck is supported: its other checks are left out";
                     self.remarks.say(who, text);
                 }
                 None => {
                     check.settle();
                     let text = format!(
-                        "its check of the type {} is left out: write a healthcheck that the \
-                         container can run",
+                        "its {} check is left out: write a healthcheck that the container can run",
                         check.kind
                     );
                     self.remarks.say(who, text);

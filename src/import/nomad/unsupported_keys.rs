@@ -32,15 +32,15 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     ),
     told(
         "Job.ParameterizedJob",
-        "skep service run starts a job when it is asked to",
+        "use skep service run to start a job on demand",
     ),
     told(
         "Affinities",
-        "only conditions are carried over: x-skep.affinity names services",
+        "only constraints are imported: x-skep.affinity refers to services",
     ),
     told(
         "Meta",
-        "nobody fills it in: labels and environment hold such things",
+        "it is not interpolated: use labels or environment instead",
     ),
     silent("Periodic.SpecType", "cron"),
     silent("Update.HealthCheck", "*"),
@@ -56,11 +56,11 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     silent("PreventRescheduleOnLost", "*"),
     told(
         "MaxClientDisconnect",
-        "x-skep.replace_after says how long a silent node keeps its tasks",
+        "x-skep.replace_after sets how long an unreachable node keeps its tasks",
     ),
     told(
         "Disconnect",
-        "x-skep.replace_after and when_back say what becomes of silent nodes",
+        "x-skep.replace_after and when_back control how unreachable nodes are handled",
     ),
     silent("Scaling.ID", "*"),
     silent("Scaling.Type", "*"),
@@ -70,7 +70,7 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     silent("Scaling.ModifyIndex", "*"),
     told(
         "ScalingPolicies",
-        "load decides on replicas (x-skep.scale), not on the size of a task",
+        "autoscaling (x-skep.scale) changes the replica count, not the size of a task",
     ),
     silent("Consul", "*"),
     silent("Networks.Hostname", "*"),
@@ -80,7 +80,7 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     silent("Networks.CIDR", "*"),
     silent("Networks.Device", "*"),
     silent("Volumes.Name", "*"),
-    told("Networks.DNS", "dns of a service says it"),
+    told("Networks.DNS", "set dns on the service instead"),
     silent("HostNetwork", "default"),
     silent("IgnoreCollision", "*"),
     silent("VolumeMounts.PropagationMode", "private"),
@@ -118,7 +118,7 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     silent("Resources.NUMA", "*"),
     told(
         "Resources.Devices.Constraints",
-        "node labels say which GPUs a node has",
+        "use node labels to select nodes by GPU",
     ),
     told("Artifacts", "put the files into the image, or into configs"),
     told("Vault", "make its secrets here: skep secret create"),
@@ -143,6 +143,6 @@ pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
     told("Config.logging", "logging of a service says it"),
     told(
         "Config.network_mode",
-        "a task is on the stack's network; what it has to publish is in ports",
+        "tasks use the stack's network; list the ports to publish under ports",
     ),
 ];

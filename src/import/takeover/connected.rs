@@ -59,7 +59,7 @@ pub fn check(old: &OldSwarm, moving: &[&OldService], others: &[&OldService], fou
         match (other.activity, writer) {
             (Activity::Dormant, _) => found
                 .warnings
-                .push(format!("{message}; it does not run now")),
+                .push(format!("{message}; it is not running")),
             (_, Some(_)) => found
                 .refusals
                 .push(Error::precondition(message).hint(&hint)),
@@ -102,7 +102,7 @@ pub fn check_containers(old: &OldSwarm, moving: &[&OldService], found: &mut Find
                     old.hostname(text(task, "/NodeID")),
                     text(network, "/Network/Spec/Name")
                 );
-                let hint = "make it a service first, or connect it to the new network afterwards";
+                let hint = "convert it to a service first, or connect it to the new network afterwards";
                 found.risks.push(Error::precondition(message).hint(hint));
             }
         }

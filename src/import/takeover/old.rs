@@ -179,8 +179,8 @@ impl OldSwarm {
             let message = format!("the Docker Swarm has no stack or service {name}");
             return Err(
                 Error::new(Code::NotFound, message).hint(match groups.is_empty() {
-                    true => "it has no services at all".to_owned(),
-                    false => format!("it has {}", groups.join(", ")),
+                    true => "it has no services".to_owned(),
+                    false => format!("available: {}", groups.join(", ")),
                 }),
             );
         }

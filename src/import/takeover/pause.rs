@@ -47,9 +47,9 @@ impl Record {
         serde_json::from_str(label).map(Some).map_err(|error| {
             let name = text(spec, "/Name");
             Error::precondition(format!(
-                "the label {LABEL} of service {name} in the Docker Swarm is damaged: {error}"
+                "the label {LABEL} on service {name} in the Docker Swarm is corrupt: {error}"
             ))
-            .hint("deploy its stack to the Docker Swarm again, which replaces the label")
+            .hint("redeploy its stack to the Docker Swarm to replace the label")
         })
     }
 

@@ -147,13 +147,13 @@ impl<'a> Setup<'a> {
                     let remove = RemoveService {
                         service: existing.id().to_owned(),
                     };
-                    let text = format!("service {}: remove that of an earlier takeover", spec.name);
+                    let text = format!("service {}: remove the leftover from an earlier takeover", spec.name);
                     setup.step(text, Verb::RemoveService(remove));
                 }
                 Some(_) => setup.refuse(
                     format!("service {} exists in both swarms", spec.name),
                     format!(
-                        "remove the one that is not needed; here: skep service rm {}",
+                        "remove the one you do not need; in this swarm: skep service rm {}",
                         spec.name
                     ),
                 ),
@@ -200,7 +200,7 @@ impl<'a> Setup<'a> {
             {
                 self.refuse(
                     format!(
-                        "manager {} is down or has an older version",
+                        "manager {} is down or runs an older version",
                         node.hostname()
                     ),
                     "an older manager would start the new tasks too early: upgrade it first",
@@ -217,7 +217,7 @@ impl<'a> Setup<'a> {
         {
             self.refuse(
                 format!("service {name} is being updated"),
-                "wait until the update has ended",
+                "wait for the update to finish",
             );
         }
         let mut unended = tasks_of(&service.id, &old.tasks).filter(|task| !has_ended(task));
@@ -225,7 +225,7 @@ impl<'a> Setup<'a> {
             if unended.next().is_some() {
                 self.refuse(
                     format!("job {name} is running"),
-                    "wait until it has ended, or remove it",
+                    "wait for it to finish, or remove it",
                 );
             }
             return;
@@ -238,7 +238,8 @@ impl<'a> Setup<'a> {
             let host = old.hostname(id);
             self.refuse(
                 format!("{host} is down in the Docker Swarm, and a task of {name} there may still use {claim}"),
-                format!("bring it back, or make sure that it is off: docker node rm --force {host}"),
+                format!("bring it back, or make sure it is powered off and run docker node rm --force \
+                     {host}"),
             );
         }
         if service.activity == Activity::Active && service.record.running() == 0 {
@@ -337,7 +338,8 @@ impl<'a> Setup<'a> {
             .collect();
         if !absent.is_empty() && (!ports.is_empty() || service.record.replicas.is_none()) {
             self.findings.warnings.push(format!(
-                "service {} will neither run nor answer on hosts that have not joined this swarm: {}",
+                "service {} will not run or be reachable on hosts that have not joined this \
+                 swarm: {}",
                 service.name,
                 absent.join(", ")
             ));
@@ -352,13 +354,15 @@ impl<'a> Setup<'a> {
             Some(Mode::Replicated(replicated)) => {
                 let replicas = std::mem::take(&mut replicated.replicas);
                 format!(
-                    "service {name} has ended, and gets 0 replicas; to run it again: skep service scale {name}={replicas}"
+                    "service {name} has finished and is created with 0 replicas; to run it again: \
+                     skep service scale {name}={replicas}"
                 )
             }
             _ => {
                 spec.stopped = true;
                 format!(
-                    "service {name} does not run now, and is created stopped; to run it: skep service start {name}"
+                    "service {name} is not running and is created stopped; to run it: skep \
+                     service start {name}"
                 )
             }
         };
@@ -385,15 +389,15 @@ impl<'a> Setup<'a> {
             let (problem, hint) = match same_host(old.node(id), &new.nodes) {
                 None => (
                     "has not joined this swarm".to_owned(),
-                    "skep swarm join-token worker says how it joins".to_owned(),
+                    "run skep swarm join-token worker to get the join command".to_owned(),
                 ),
                 Some(node)
                     if node.state() != NodeState::Ready
                         || node.availability() != Availability::Active =>
                 {
                     (
-                        "takes no tasks in this swarm".to_owned(),
-                        format!("skep explain {} says why", node.hostname()),
+                        "does not accept tasks in this swarm".to_owned(),
+                        format!("run skep explain {} to see why", node.hostname()),
                     )
                 }
                 Some(node) => match unmet_role(constraints, node) {
@@ -452,10 +456,12 @@ impl<'a> Setup<'a> {
                 let mut staying = new.services.iter().filter(|s| !replaced.contains(s.id()));
                 if let Some(user) = staying.find(|service| uses(service, existing)) {
                     let message = format!(
-                        "network {name} overlaps a network of the Docker Swarm, which may then be unable to start tasks and to take services back"
+                        "network {name} overlaps a Docker Swarm network, which may prevent the \
+                         Docker Swarm from starting tasks and taking services back"
                     );
                     let hint = format!(
-                        "the takeover replaces the network once nothing uses it; service {} does",
+                        "the takeover replaces the network once it is unused; it is in use by \
+                         service {}",
                         user.name()
                     );
                     self.findings
@@ -467,7 +473,7 @@ impl<'a> Setup<'a> {
                     network: existing.id().to_owned(),
                 };
                 let text = format!(
-                    "network {name}: remove, because its subnet overlaps one of the Docker Swarm"
+                    "network {name}: remove, because its subnet overlaps a Docker Swarm subnet"
                 );
                 self.step(text, Verb::RemoveNetwork(remove));
                 spec.subnets.clear();

@@ -83,10 +83,11 @@ impl Subnets {
         let best = free.clone().find(|net| !overlaps(net, &self.avoided));
         let Some(found) = best.or_else(|| free.next()) else {
             return Err(Error::precondition(format!(
-                "no subnet is left for network {} that neither swarm uses",
+                "no subnet that is free in both swarms is left for network {}",
                 spec.name
             ))
-            .hint("create this swarm with another pool: skep swarm init --default-addr-pool"));
+            .hint("create this swarm with a different address pool: skep swarm init \
+                 --default-addr-pool"));
         };
         self.taken.push(found);
         spec.subnets.push(Subnet {

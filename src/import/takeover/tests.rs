@@ -167,7 +167,7 @@ fn a_paused_service_is_planned_as_it_was_when_it_ran() {
         let setup = plan(old, &new, &["shop"]);
         let expected = [
             "network back: create with 10.0.128.0/20",
-            "network ingress: remove, because its subnet overlaps one of the Docker Swarm",
+            "network ingress: remove, because its subnet overlaps a Docker Swarm subnet",
             "network ingress: create with 10.0.144.0/20",
             "volume rows: adopt on b",
             "service shop_db: create",
@@ -252,7 +252,7 @@ fn hosts_and_managers_have_to_be_fit() {
         level: 2,
         ..ManagerStatus::default()
     });
-    assert_eq!(refusal(&new), "manager a is down or has an older version");
+    assert_eq!(refusal(&new), "manager a is down or runs an older version");
 }
 
 #[test]
@@ -317,5 +317,5 @@ fn a_failing_service_is_given_up_only_after_the_others_have_started() {
         .unwrap();
     assert_eq!(watch.observe(app, &failing, at(49)).unwrap().retry, ["2"]);
     let error = watch.observe(app, &failing, at(50)).unwrap_err();
-    assert_eq!(error.message, "service app does not start: exit 1");
+    assert_eq!(error.message, "service app failed to start: exit 1");
 }

@@ -103,7 +103,7 @@ impl Watch {
         let since = self.starting_at.map_or(since, |at| at.max(since));
         if underway < required && now.saturating_duration_since(since) >= self.patience {
             return Err(Error::precondition(format!(
-                "service {} does not start: {trouble}",
+                "service {} failed to start: {trouble}",
                 old.name
             )));
         }

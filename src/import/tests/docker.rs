@@ -128,9 +128,9 @@ fn what_is_missing_is_made_and_the_rest_left_alone() {
 fn what_is_not_the_same_is_told() {
     let remarks = planned().remarks.lines();
     for words in [
-        "node A: is on drain there",
-        "node A: keeps its label rack=2, it was 1 there",
-        "node gone: is not in this swarm",
+        "node A: has availability drain in the Docker Swarm",
+        "node A: keeps its label rack=2; the value in the Docker Swarm is 1",
+        "node gone: has not joined this swarm",
         "service shop_web, service Plain: Spec.TaskTemplate.ContainerSpec.Flavour is left out",
     ] {
         assert!(

@@ -99,11 +99,11 @@ spec: {template: {spec: {containers: [{name: c, image: x}]}}}
     let (stack, said) = made(System::Kube, text);
     let names: Vec<&str> = stack.services.iter().map(|s| &*s.spec.name).collect();
     assert_eq!(names, ["shop_migrate", "shop_shop"]);
-    assert_said(&said, "Pod test: is left out: it is a hook");
-    assert_said(&said, "Job bye: is left out: it is a hook");
+    assert_said(&said, "Pod test: is left out: it is a Helm hook");
+    assert_said(&said, "Job bye: is left out: it is a Helm hook");
     assert_said(
         &said,
-        "Job migrate: is a hook that Helm runs at pre-upgrade",
+        "Job migrate: is a Helm hook that runs at pre-upgrade",
     );
 }
 
@@ -306,7 +306,7 @@ fn what_a_conversion_does_not_ask_for_is_told() {
         assert_said(&said, words);
         assert_said(
             &said,
-            "emptyDir.sizeLimit is left out: volumes have no limit",
+            "emptyDir.sizeLimit is left out: volumes have no size limit",
         );
     }
 }
@@ -328,5 +328,5 @@ fn every_cron_expression_of_a_periodic_job_is_imported() {
     assert!(!file.contains("job j:"), "{file}");
     let file = import(&["0 3 * * * 2031", "0 3 L * *", "0 3 * jul wed"]);
     assert!(file.contains("every year, not only in 2031"), "{file}");
-    assert_eq!(file.matches("has L, W or #").count(), 1, "{file}");
+    assert_eq!(file.matches("uses L, W or #").count(), 1, "{file}");
 }

@@ -179,8 +179,8 @@ spec:
         .collect();
     assert_eq!(ports, [(80, 30081), (53, 30081), (90, 0)]);
     for words in [
-        "30080/tcp is not published again: agent",
-        "30081/tcp is not published again: web",
+        "30080/tcp is not published again: it is in use by agent",
+        "30081/tcp is not published again: it is in use by web",
     ] {
         assert!(said.iter().any(|said| said.contains(words)), "{said:#?}");
     }
@@ -250,13 +250,13 @@ fn what_is_wrong_is_said_with_its_place() {
         (
             "kind: Service\nmetadata: {name: web}",
             "FILE",
-            "nothing in it that runs",
+            "no workloads found",
         ),
         ("a: {{ .Values.x }}: y", "line 1", ""),
         (
             "kind: Secret\nmetadata: {name: s}\ndata: {a: '%'}",
             "Secret s",
-            "data.a is no base64",
+            "data.a is not valid base64",
         ),
     ] {
         let error = import(System::Kube, text).unwrap_err();
@@ -283,7 +283,7 @@ items:
     for words in [
         "Ingress front: is left out: run a proxy",
         "Service lost: is left out: it selects no workload",
-        "ConfigMap idle: is left out: no container here uses it",
+        "ConfigMap idle: is left out: no container uses it",
         "Pod one: spec.tolerations is left out: nodes have no taints",
         "Pod one: spec.hostPID is left out: a stack has nothing like it",
         "Pod one: spec.containers.weird is left out: a stack has nothing like it",
@@ -348,7 +348,7 @@ spec:
     let file = imported.file.print().unwrap();
     assert!(file.contains("window: 60s\n"), "{file}");
     let said = imported.remarks.lines();
-    let wanted = "HorizontalPodAutoscaler web: of its behavior, only";
+    let wanted = "HorizontalPodAutoscaler web: only the scale-down";
     assert!(said.iter().any(|s| s.starts_with(wanted)), "{said:#?}");
 }
 

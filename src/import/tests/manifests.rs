@@ -19,5 +19,5 @@ fn what_is_no_job_is_said_to_be_none() {
     let error = import(System::Nomad, "job \"x\" {\n}").unwrap_err();
     assert!(error.hint.contains("nomad job run -output"), "{error:?}");
     let error = import(System::Marathon, "{\"id\": \"/a\", \"cmd\": \"sleep 1\"}").unwrap_err();
-    assert!(error.message.contains("nothing in it that runs"), "{error}");
+    assert!(error.message.contains("no workloads found"), "{error}");
 }

@@ -62,11 +62,11 @@ fn targets_of_cpu_and_memory_are_carried_over() {
     assert_eq!(spec.scaling, Some(expected));
     let has = |text: &str| said.iter().any(|line| line.contains(text));
     assert!(
-        has("the check hits") && has("x-skep.scale.prometheus"),
+        has("scaling check hits") && has("x-skep.scale.prometheus"),
         "{said:?}"
     );
-    assert!(has("the check step") && has("threshold"), "{said:?}");
-    assert!(has("percent of one CPU"), "{said:?}");
+    assert!(has("scaling check step") && has("threshold"), "{said:?}");
+    assert!(has("percentage of one CPU"), "{said:?}");
     assert!(!has("evaluation_interval") && !has("Scaling"), "{said:?}");
 }
 
@@ -75,7 +75,7 @@ fn scaling_that_says_no_measure_keeps_the_number() {
     for (scaling, why) in [
         (
             json!({"Min": 0, "Max": 10, "Policy": null}),
-            "no measure is left",
+            "no supported metric remains",
         ),
         (json!({"Enabled": false, "Max": 10}), "disabled"),
     ] {

@@ -198,11 +198,11 @@ impl<'a> Claims<'a> {
         let is_used = |name: &str| self.volumes.is_kept(name) || self.mounted.contains_key(name);
         let whole = self.bindings.bind(owner, is_used).ok_or_else(|| {
             let why = format!(
-                "the claims {}-N are in use, and the names of their volumes do not fit one pattern",
+                "the claims {}-N are in use, and their volume names do not follow a single pattern",
                 owner.name()
             );
             Error::invalid("spec.volumeClaimTemplates", why)
-                .hint("give the template another name and copy the data, or delete these claims")
+                .hint("rename the template and copy the data, or delete these claims")
         })?;
         let separate = self.bindings.of(owner).remove(folder);
         Ok(match separate.filter(|_| is_separate) {

@@ -199,8 +199,8 @@ impl Claims<'_> {
         let separate = sources.filter(|(own, _)| folder.is_empty() && !own.is_empty());
         all.extend(separate.map(|(folder, volume)| {
             format!(
-                "claim {name} lacks the folder {folder}, which an earlier version made the separate \
-                 volume {volume}: only a pod that mounts that subPath alone has it"
+                "claim {name} lacks the folder {folder}, which an earlier version stored as the \
+                 separate volume {volume}: only a pod that mounts just that subPath can see it"
             )
         }));
         if let Owner::Template { .. } = owner
@@ -210,8 +210,8 @@ impl Claims<'_> {
                 .filter(|(first, _)| *first != owner)
         {
             all.push(format!(
-                "the claims {name}-N are those of the StatefulSet {set}: this one has other volumes, \
-                 which only skep volume ls shows"
+                "the claims {name}-N belong to the StatefulSet {set}: this one uses other \
+                 volumes, which only skep volume ls shows"
             ));
         }
         all

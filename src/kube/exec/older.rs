@@ -35,10 +35,10 @@ pub(super) async fn talk(
     what: What,
 ) -> Result<()> {
     let all = tokio::time::timeout(OPEN_TIMEOUT, opened(&mut session, count)).await;
-    let mut all = all.map_err(|_| Error::unavailable("the client did not open all streams"))??;
+    let mut all = all.map_err(|_| Error::unavailable("timed out waiting for the client to open all streams"))??;
     let status = all
         .remove("error")
-        .ok_or_else(|| Error::invalid("streamtype", "there is no stream for errors"))?;
+        .ok_or_else(|| Error::invalid("streamtype", "the error stream is missing"))?;
     let code = match client.reach(&task, what).await {
         Ok(line) => tokio::select! {
             code = carry(line, &mut all) => code,
@@ -88,7 +88,7 @@ async fn carry(line: ContainerStream, all: &mut BTreeMap<String, Stream>) -> Res
     };
     tokio::select! {
         code = output(listener, outputs.get("stdout"), outputs.get("stderr")) => code,
-        () = input => Err(Error::internal("the input ended the command")),
+        () = input => Err(Error::internal("input forwarding ended unexpectedly")),
     }
 }
 

@@ -96,14 +96,14 @@ fn fill(claim: &mut Value, claims: &Claims<'_>, state: &State) {
         };
         let (name, host) = (&volume.name, &copy.hostname);
         Some(format!(
-            "volume {name} was on {host}, which {why}: skep volume recover {name} restores its \
-             backup, skep volume abandon {name} starts empty"
+            "volume {name} was on {host}, which {why}: run skep volume recover {name} to restore \
+             its backup, or skep volume abandon {name} to start empty"
         ))
     });
     let (phase, problem) = match lost {
         _ if is_removing(claims, name) => {
-            let why = "pods still use the data of the deleted claim of this name, which goes when \
-                       they have ended";
+            let why = "pods still use the data of a deleted claim with this name; it is removed once \
+                 they terminate";
             ("Pending", Some(("VolumeDeleted", why.to_owned())))
         }
         Some(why) => ("Lost", Some(("VolumeLost", why))),

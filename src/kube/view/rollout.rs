@@ -69,14 +69,14 @@ pub(super) fn progress(
         ..
     } = counts;
     if updated >= wanted && available >= wanted {
-        let message = "all tasks have the newest template and are ready";
+        let message = "all tasks are up to date and ready";
         return made(true, "NewReplicaSetAvailable", message);
     }
     let mut message = format!("{updated} of {wanted} tasks are updated, {ready} are ready");
     if let Some(why) = obstacle(workload, state) {
         message.push_str(&format!("; {why}"));
     } else if updated >= wanted && ready >= wanted {
-        message.push_str("; it remains to be seen whether they stay so");
+        message.push_str("; waiting to confirm that they stay ready");
     }
     made(true, "ReplicaSetUpdated", &message)
 }

@@ -34,26 +34,26 @@ fn without_effect(object: &Value) -> Option<&'static str> {
     };
     Some(match text(object, "/kind") {
         "Ingress" => {
-            "nothing serves it: let a proxy such as Traefik or Caddy run as a service and publish \
-             its port, or make the Service a NodePort"
+            "no controller serves it: run a proxy such as Traefik or Caddy as a service and \
+             publish its port, or make the Service a NodePort"
         }
         "NetworkPolicy" => {
-            "it restricts nothing: services reach each other on the networks that they share, \
-             which is their namespace"
+            "it is not enforced: services can reach each other on shared networks, that is, \
+             within their namespace"
         }
         "RoleBinding" | "ClusterRoleBinding" => {
-            "it gives no rights: containers have no access to this API, and people have the roles \
-             of their contexts"
+            "it grants no permissions: containers cannot access this API, and users get their \
+             role from their context"
         }
         "Service" if text(object, "/spec/type") == "ExternalName" => {
-            "its name leads nowhere: call the externalName itself"
+            "its name does not resolve: connect to the externalName directly"
         }
         "Service" if is_empty("/spec/selector") => {
-            "without a selector it leads nowhere: call its addresses themselves"
+            "it has no endpoints without a selector: connect to its addresses directly"
         }
         "ServiceAccount" if !is_empty("/imagePullSecrets") => {
-            "its imagePullSecrets are not used: skep service update --with-registry-auth gives the \
-             nodes a login"
+            "its imagePullSecrets are not used: pass credentials to the nodes with skep service \
+             update --with-registry-auth"
         }
         "PersistentVolumeClaim" => {
             "its size, class and access modes have no effect: it is a volume on the node of its \
@@ -181,7 +181,7 @@ fn complete(draft: &Draft, object: &mut Value) -> Result<(), Failure> {
                 .decode(value.as_str().unwrap_or_default())
                 .is_err()
             {
-                return Err(draft.invalid(&format!("data[{key}]"), "is not base64"));
+                return Err(draft.invalid(&format!("data[{key}]"), "is not valid base64"));
             }
         }
     }

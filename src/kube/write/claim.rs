@@ -33,7 +33,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 async fn turn() -> Result<MutexGuard<'static, ()>> {
     static TURN: Mutex<()> = Mutex::const_new(());
     let turn = timeout(TURN_TIMEOUT, TURN.lock()).await;
-    turn.map_err(|_| Error::new(Code::Exhausted, "other claims are being bound").hint("try again"))
+    turn.map_err(|_| Error::new(Code::Exhausted, "timed out waiting for other claims to be bound").hint("try again"))
 }
 
 /// Reads what [`Claims`] needs. Of the claims themselves, only `name` is read whole.
@@ -64,8 +64,8 @@ pub(super) async fn create(
     let mut volumes = claims.volumes_of(name).into_iter();
     if volumes.any(|volume| state.volumes.is_removing(&volume)) {
         warnings.push(format!(
-            "claim {name} is pending until the pods that use the deleted claim of this name have \
-             ended: what they have written is deleted then"
+            "claim {name} is pending until the pods that use the deleted claim with this name \
+             terminate; their data is then deleted"
         ));
     }
     if !draft.is_dry {
@@ -96,8 +96,8 @@ pub(super) async fn mount(
     let shrinks = |object: &Value| text(object, &format!("{RETENTION}/whenScaled")) == "Delete";
     if shrinks(object) && !old.as_ref().is_some_and(shrinks) {
         warnings.push(format!(
-            "StatefulSet {name}: persistentVolumeClaimRetentionPolicy.whenScaled has no effect: the \
-             claims of removed pods stay until kubectl delete pvc"
+            "StatefulSet {name}: persistentVolumeClaimRetentionPolicy.whenScaled has no effect: \
+             claims of removed pods are kept until you run kubectl delete pvc"
         ));
     }
     if !draft.is_dry {
@@ -211,8 +211,8 @@ pub(super) async fn delete(
     }
     warnings.extend(claims.user(name).map(|workload| {
         format!(
-            "{workload} still mounts the claim {name}: its data is deleted when the present pods \
-             have ended, and later ones start empty"
+            "{workload} still mounts the claim {name}: its data is deleted when the current pods \
+             terminate, and new pods start empty"
         )
     }));
     match claims.bindings.template_of(name) {
@@ -273,7 +273,8 @@ async fn discard_unshared(
     if claims.volumes.is_kept(name) {
         let other = other.name();
         warnings.push(format!(
-            "volume {name} is not deleted, because an earlier version gave it to the claim {other} too"
+            "volume {name} is not deleted, because an earlier version also bound it to the claim \
+             {other}"
         ));
     }
     Ok(())

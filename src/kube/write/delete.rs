@@ -45,7 +45,7 @@ pub(super) async fn delete(
         call.get("propagationPolicy"),
     ];
     if policies.contains(&"Orphan") && matches!(now.source, Source::Service(_)) {
-        let why = "its tasks end with it: they cannot be orphaned";
+        let why = "its tasks cannot be orphaned: they are deleted with it";
         return Err(Failure::invalid(
             about.kind,
             &about.name,
@@ -139,7 +139,8 @@ fn check(about: &Target, options: &Value, now: &Current) -> Result<(), Failure> 
 fn grace(options: &Value) -> Option<String> {
     let wanted = options.get("gracePeriodSeconds")?.as_u64()?;
     Some(format!(
-        "the pod has terminationGracePeriodSeconds of its template to stop, not {wanted} s"
+        "the grace period of {wanted} s is ignored: the pod uses terminationGracePeriodSeconds \
+         from its template"
     ))
 }
 

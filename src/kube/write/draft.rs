@@ -79,7 +79,7 @@ impl Draft {
             let given = fields.entry(name).or_insert_with(|| json!(wanted));
             if *given != wanted {
                 let message =
-                    format!("{name} of the object is {given}, and {wanted:?} is expected");
+                    format!("expected {name} {wanted:?}, got {given}");
                 return Err(Failure::bad(message));
             }
         }
@@ -175,7 +175,8 @@ fn check_identity(about: &Target, object: &Value) -> Result<(), Failure> {
         || !about.name.chars().all(is_sound)
         || !ends.iter().all(is_end)
     {
-        return invalid("a name has letters, digits and, in between, - and .");
+        return invalid("must consist of letters, digits, '-' and '.', and start and end with a letter or \
+             digit");
     }
     Ok(())
 }

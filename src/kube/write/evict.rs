@@ -26,7 +26,7 @@ pub(super) async fn evict(router: &Router, call: &Call, about: &Target) -> Outco
     let eviction = call.object()?;
     if !eviction.is_null() {
         strict::check("Eviction", &eviction)
-            .map_err(|why| Failure::bad(format!("the body is no Eviction: {why}")))?;
+            .map_err(|why| Failure::bad(format!("the body is not a valid Eviction: {why}")))?;
     }
     let options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
     let is_dry = call.is_dry_by(options)?;
@@ -54,7 +54,7 @@ async fn drain(client: &Arc<Client>, about: &Target, is_dry: bool) -> Result<(),
             _ if is_dry => {}
             Availability::Drain => {}
             Availability::Active => {
-                let why = "only tasks of a cordoned node can be evicted: kubectl drain cordons it";
+                let why = "only tasks on a cordoned node can be evicted: kubectl drain cordons the node";
                 return Err(Failure::invalid(about.kind, &about.name, "", why));
             }
             Availability::Pause => {

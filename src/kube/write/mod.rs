@@ -229,7 +229,7 @@ async fn store(
 }
 
 fn is_derived(about: &Target) -> Failure {
-    let why = "it belongs to a workload: change that one";
+    let why = "it is managed by a workload: change the workload instead";
     Failure::invalid(about.kind, &about.name, "", why)
 }
 
@@ -340,7 +340,7 @@ fn patch_draft(
             // Unlike the others, it may be sound and not fit the object.
             match change.is_array() {
                 true => patch::json_patch(&mut object, change).map_err(refused)?,
-                false => return Err(Failure::bad("a JSON patch is a list of operations")),
+                false => return Err(Failure::bad("a JSON patch must be a list of operations")),
             }
             Ok(())
         }

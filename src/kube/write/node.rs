@@ -66,7 +66,7 @@ pub(super) async fn store(
     ] {
         if object.pointer(pointer).is_some() {
             warnings.push(format!(
-                "{what} of nodes are left out: use labels and constraints"
+                "node {what} are ignored: use labels and constraints"
             ));
         }
     }

@@ -18,7 +18,7 @@ pub(super) fn hold(record: &mut Record, now: Option<&Service>, warnings: &mut Ve
         return;
     }
     let Some(now) = now.map(Workload::of) else {
-        let text = "spec.paused: the pods start at once, and only changes wait";
+        let text = "spec.paused: the pods start immediately; only later changes are paused";
         return warnings.push(text.to_owned());
     };
     if let Some(template) = record.object.pointer_mut("/spec/template")

@@ -28,7 +28,7 @@ pub(super) async fn change(router: &Router, call: &Call, about: &Target) -> Outc
         Method::PATCH => patch::merge(&mut scale, &call.object()?),
         _ => {
             return Err(Failure::no_method(
-                "a scale can be read, updated and patched",
+                "the scale subresource only supports get, update and patch",
             ));
         }
     }
@@ -38,7 +38,7 @@ pub(super) async fn change(router: &Router, call: &Call, about: &Target) -> Outc
     }
     let wanted = scale.pointer("/spec/replicas").and_then(Value::as_u64);
     let Some(replicas) = wanted else {
-        let why = "must be a number of 0 or more";
+        let why = "must be a non-negative integer";
         return Err(Failure::invalid(
             about.kind,
             &about.name,

@@ -218,7 +218,7 @@ pub(super) async fn apply(
                 mount.set_volume_kind(VolumeKind::Unspecified);
             }
             warnings.push(format!(
-                "claims do not keep their pods on one node: {}; apply the workload again after the \
+                "claims cannot pin their pods to a node: {}; apply the workload again after the \
                  upgrade",
                 error.message
             ));
@@ -259,7 +259,7 @@ async fn write(
     });
     let done: Result<_> = done
         .await
-        .map_err(|e| Error::internal(format!("the write broke off: {e}")))?;
+        .map_err(|e| Error::internal(format!("the write was interrupted: {e}")))?;
     let (changed, told) = done?;
     warnings.extend(
         told.iter()
@@ -308,13 +308,13 @@ async fn pin(
     let is_pinned = container.image.contains('@');
     if is_anew && found.pinned.is_empty() && (is_pinned || !found.is_known()) {
         return Some(format!(
-            "image {reference} cannot be looked up again: the tasks start with the one that they had"
+            "cannot resolve image {reference} again: the tasks start with their previous image"
         ));
     }
     if !found.is_known() {
         return Some(format!(
-            "image {} is neither on this manager nor in a registry that answers: each node will \
-             look for it",
+            "image {} was not found on this manager or in a reachable registry: each node will \
+             resolve it separately",
             container.image
         ));
     }
@@ -459,7 +459,7 @@ pub(super) async fn clean_up(client: &Arc<Client>, space: &str, object: &Value) 
             reference: file.spec.name,
         };
         if let Err(error) = client.write(Verb::RemoveFile(verb)).await {
-            tracing::debug!(%error, "a file of a removed workload stays");
+            tracing::debug!(%error, "cannot remove a secret or config of a deleted workload");
         }
     }
 }

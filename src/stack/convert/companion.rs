@@ -47,7 +47,7 @@ pub fn owners(services: &View<'_>) -> Result<BTreeMap<String, String>> {
             }
             steps += 1;
             if steps > count {
-                return Err(mode.wrong("services join each other's networks in a circle"));
+                return Err(mode.wrong("services join each other's networks in a cycle"));
             }
         }
         owners.insert(name.to_owned(), owner.to_owned());
@@ -71,7 +71,7 @@ pub fn add(
         let given = view.get(key);
         if given.is_there() {
             let of = joined(view).unwrap_or_default();
-            let message = format!("it has the network of {of}, where {key} has to be said");
+            let message = format!("this container shares the network of {of}; set {key} there instead");
             return Err(given.wrong(message));
         }
     }
@@ -81,7 +81,7 @@ pub fn add(
     let resources = deploy::resources(&mut alone, view)?;
     if alone.gpus.is_some() || !alone.generic_resources.is_empty() {
         let place = view.get("deploy").get("resources").get("reservations");
-        return Err(place.wrong("GPUs and generic resources are for the service's own container"));
+        return Err(place.wrong("GPUs and generic resources can only be reserved for the service's main container"));
     }
     let role: Option<CompanionKind> = view.get("x-skep").get("role").choice()?;
     let own_name = view.get("x-skep").get("container");
@@ -117,7 +117,7 @@ fn warn(project: &Project<'_>, name: &str, view: &View<'_>) {
     if !keys.is_empty() {
         let of = joined(view).unwrap_or_default();
         project.warnings.borrow_mut().push(format!(
-            "{} is ignored ({name}): it runs in the tasks of {of}, which says it",
+            "{} is ignored ({name}): it runs in the tasks of {of}, whose settings apply",
             keys.join(", ")
         ));
     }

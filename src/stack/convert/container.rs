@@ -124,7 +124,7 @@ fn pairs(
     let text = text::decode(data).map_err(|e| path.wrong(format!("{name}: {e}")))?;
     let rules = format.read(|word| match word {
         "raw" => Ok(Rules::Plain),
-        _ => Err(format!("{word:?} is not raw, the one format with a name")),
+        _ => Err(format!("unknown format {word:?}; only raw is supported")),
     })?;
     let source = Source {
         file: &name,
@@ -161,8 +161,8 @@ fn health(view: &View<'_>) -> Result<Option<HealthCheck>> {
     {
         return Err(view
             .get("test")
-            .wrong("a list begins with NONE, CMD, CMD-SHELL, HTTP or TCP")
-            .hint("a line of text is run by a shell"));
+            .wrong("the list must start with NONE, CMD, CMD-SHELL, HTTP or TCP")
+            .hint("use a string to run the command in a shell"));
     }
     let time = |key| view.get(key).read(parse::duration);
     Ok(Some(HealthCheck {

@@ -17,7 +17,7 @@ pub fn apply(spec: &mut ServiceSpec, view: &View<'_>) -> Result<bool> {
     let mode = deploy.get("mode");
     let word = mode.word().unwrap_or("replicated");
     if !job::MODES.contains(&word) {
-        return Err(mode.wrong(format!("{word:?} is none of {}", job::MODES.join(", "))));
+        return Err(mode.wrong(format!("{word:?} is not one of {}", job::MODES.join(", "))));
     }
     let (replicas, scale) = (deploy.get("replicas"), view.get("scale"));
     let count = match replicas.number::<u64>()? {
@@ -84,7 +84,7 @@ fn port(view: &View<'_>) -> Result<PortConfig> {
         view.get(key).read(|text| {
             text.parse::<u16>()
                 .map(u32::from)
-                .map_err(|_| format!("{text} is no port from 1 to 65535"))
+                .map_err(|_| format!("{text} is not a port from 1 to 65535"))
         })
     };
     let mut port = PortConfig {
@@ -170,7 +170,7 @@ pub fn resources(task: &mut TaskSpec, view: &View<'_>) -> Result<Option<Resource
         [] => None,
         [one] => Some(gpus(one)?),
         [_, more, ..] => {
-            return Err(more.wrong("GPUs are asked for twice; ask for all of them at once"));
+            return Err(more.wrong("GPUs are requested twice; request them all in one entry"));
         }
     };
     Ok((made != ResourceRequirements::default()).then_some(made))
@@ -186,8 +186,8 @@ fn swap(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
         // 0 counts as unset.
         (0, _) => Ok(None),
         (both, Some(memory)) if both >= memory => Ok(Some(both - memory)),
-        (_, Some(_)) => Err(view.wrong("is below the memory limit, which it includes")),
-        (_, None) => Err(view.wrong("needs a limit of memory, which it includes")),
+        (_, Some(_)) => Err(view.wrong("must be at least the memory limit, because it is memory plus swap")),
+        (_, None) => Err(view.wrong("requires a memory limit, because it is memory plus swap")),
     }
 }
 
@@ -200,13 +200,13 @@ fn is_gpu(view: &View<'_>, has_to_say: bool) -> Result<()> {
     }
     Err(view
         .wrong("only GPUs can be reserved: capabilities: [gpu]")
-        .hint("other devices are generic_resources, or devices of the service"))
+        .hint("for other devices, use generic_resources or the service's devices key"))
 }
 
 fn gpus(view: &View<'_>) -> Result<GpuRequest> {
     let (count, ids) = (view.get("count"), view.get("device_ids").texts());
     if count.is_there() && !ids.is_empty() {
-        return Err(view.wrong("count and device_ids are given at once"));
+        return Err(view.wrong("count and device_ids are mutually exclusive"));
     }
     let number = count.read(|word| match word {
         "all" => Ok(-1),
@@ -214,7 +214,7 @@ fn gpus(view: &View<'_>) -> Result<GpuRequest> {
             .parse::<i64>()
             .ok()
             .filter(|n| *n >= -1)
-            .ok_or_else(|| format!("{word:?} is neither a number nor all")),
+            .ok_or_else(|| format!("expected a number or all, got {word:?}")),
     })?;
     Ok(GpuRequest {
         count: match (number, ids.is_empty()) {
@@ -252,13 +252,13 @@ fn restart(view: &View<'_>) -> Result<Option<RestartPolicy>> {
             "on-failure" => RestartCondition::OnFailure,
             _ => {
                 return Err(format!(
-                    "{word:?} is none of no, always, unless-stopped, on-failure and on-failure:N"
+                    "{word:?} is not one of no, always, unless-stopped, on-failure, on-failure:N"
                 ));
             }
         });
         policy.max_attempts = most
             .parse()
-            .map_err(|_| format!("{most} is no number of attempts"))?;
+            .map_err(|_| format!("{most} is not a valid number of attempts"))?;
         Ok(policy)
     })?;
     Ok(made)

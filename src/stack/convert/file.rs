@@ -32,7 +32,7 @@ pub fn made(
             "template_driver",
         ];
         if let Some(key) = more.into_iter().find(|key| view.get(key).is_there()) {
-            let message = "is given for something external, which is made elsewhere";
+            let message = "cannot be set on an external secret or config";
             return Err(view.get(key).wrong(message));
         }
         return Ok(None);
@@ -45,9 +45,9 @@ pub fn made(
     let [source] = given.as_slice() else {
         let error = match given.is_empty() {
             true => view.wrong("has no content"),
-            false => view.wrong(format!("has {} at once", given.join(" and "))),
+            false => view.wrong(format!("cannot have {} together", given.join(" and "))),
         };
-        return Err(error.hint("give one of file, content and environment, or external: true"));
+        return Err(error.hint("set exactly one of file, content or environment, or external: true"));
     };
     let from = view.get(source);
     let text = from.text();
@@ -80,5 +80,5 @@ pub fn made(
 }
 
 fn nothing_in(from: &View<'_>) -> Error {
-    from.wrong("there is nothing in it")
+    from.wrong("the content is empty")
 }

@@ -52,7 +52,7 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
         .collect();
     if !both.is_empty() {
         warnings.push(format!(
-            "restart is ignored ({}): deploy.restart_policy says it",
+            "restart is ignored ({}): deploy.restart_policy takes precedence",
             both.join(", ")
         ));
     }
@@ -63,8 +63,8 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
     let elsewhere: Vec<&str> = elsewhere.map(|(name, _)| name).collect();
     if !elsewhere.is_empty() {
         warnings.push(format!(
-            "network_mode is ignored ({}) but for host, bridge, none and service:NAME: a task has \
-             namespaces of its own",
+            "network_mode is ignored ({}) unless it is host, bridge, none or service:NAME: each \
+             task has its own namespaces",
             elsewhere.join(", ")
         ));
     }

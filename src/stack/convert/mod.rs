@@ -137,7 +137,7 @@ pub fn convert(name: &str, loaded: &Loaded, files: &dyn Files) -> Result<Stack> 
     let names: BTreeSet<&str> = services.entries().map(|(name, _)| name).collect();
     if names.is_empty() {
         return Err(Error::invalid("services", "the file has no active service")
-            .hint("services of a profile are active with --profile"));
+            .hint("use --profile to enable the services in a profile"));
     }
     let containers = order::order(&services, &BTreeMap::new())?;
     let owners = companion::owners(&services)?;
@@ -238,7 +238,7 @@ impl Project<'_> {
             if build.is_none() {
                 return Err(view
                     .wrong("image is missing")
-                    .hint("name one by image, or say by build what it is built from"));
+                    .hint("set image, or set build to build one"));
             }
             image = format!("{}-{name}:latest", self.name);
         }

@@ -25,10 +25,10 @@ fn mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
         "bind" => Ok(MountType::Bind),
         "volume" => Ok(MountType::Volume),
         "tmpfs" => Ok(MountType::Tmpfs),
-        "npipe" => Err("npipe is for containers on Windows".to_owned()),
-        "cluster" => Err("cluster volumes are not in this version".to_owned()),
-        "image" => Err("mounts of images are not for services; use a volume or a config".into()),
-        _ => Err(format!("{word:?} is none of bind, volume and tmpfs")),
+        "npipe" => Err("npipe is only for Windows containers".to_owned()),
+        "cluster" => Err("cluster volumes are not supported by this version".to_owned()),
+        "image" => Err("image mounts are not supported for services; use a volume or a config".into()),
+        _ => Err(format!("expected bind, volume or tmpfs, got {word:?}")),
     })?;
     let kind = kind.unwrap_or(MountType::Volume);
     let mut mount = Mount {
@@ -55,7 +55,7 @@ fn mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
         // Ignores `selinux`, which the short form sets for a named volume as well: `data:/data:z`.
         let meant = options.entries().any(|(key, _)| key != "selinux");
         if meant {
-            return Err(options.wrong(format!("goes with type: {other} only")));
+            return Err(options.wrong(format!("requires type: {other}")));
         }
     }
     let options = view.get(part);
@@ -94,7 +94,7 @@ fn bind(mount: &mut Mount, options: &View<'_>) -> Result<()> {
         Some("readonly") => mount.read_only_force_recursive = true,
         Some(word) => {
             return Err(options.get("recursive").wrong(format!(
-                "{word:?} is none of enabled, disabled, writable and readonly"
+                "expected enabled, disabled, writable or readonly, got {word:?}"
             )));
         }
     }
@@ -110,7 +110,7 @@ fn named(project: &Project<'_>, mount: &mut Mount, view: &View<'_>) -> Result<()
         let message = suggest::unknown("volume", &key, &known);
         return Err(view
             .wrong(message)
-            .hint(format!("name it below volumes: {key}:")));
+            .hint(format!("declare it under volumes: {key}:")));
     }
     let volume = project.volumes.get(&key);
     mount.source = project.full_name(&key, &volume);
@@ -141,7 +141,7 @@ fn tmpfs(text: &str) -> Result<Mount, String> {
             Some(("size", size)) => mount.tmpfs_size_bytes = parse::size(size)?,
             Some(("mode", mode)) => {
                 mount.tmpfs_mode = u32::from_str_radix(mode, 8).map_err(|_| {
-                    format!("mode: expected an octal mode such as 1777, not {mode}")
+                    format!("mode: expected an octal mode such as 1777, got {mode}")
                 })?;
             }
             _ => others.push(option),

@@ -131,7 +131,7 @@ fn made(stack: &str, name: &str, view: &View<'_>) -> Result<Option<NetworkSpec>>
             "labels",
         ];
         if let Some(key) = more.into_iter().find(|key| view.get(key).is_there()) {
-            let message = "is given for something external, which is made elsewhere";
+            let message = "cannot be set on an external network";
             return Err(view.get(key).wrong(message));
         }
         return Ok(None);
@@ -139,7 +139,7 @@ fn made(stack: &str, name: &str, view: &View<'_>) -> Result<Option<NetworkSpec>>
     let ipam = view.get("ipam");
     let driver = ipam.get("driver");
     if !["", "default"].contains(&driver.text().as_str()) {
-        return Err(driver.wrong("the managers give the addresses themselves: leave it out"));
+        return Err(driver.wrong("IPAM drivers are not supported, because managers assign addresses; remove this key"));
     }
     let subnets = ipam.get("config").items().map(|config| Subnet {
         subnet: config.get("subnet").text(),

@@ -21,7 +21,7 @@ pub fn dependencies(stack: &str, view: &View<'_>) -> Result<Vec<Dependency>> {
             let found = CONDITIONS.iter().find(|(w, _)| *w == word);
             found.map(|(_, c)| *c).ok_or_else(|| {
                 let words: Vec<&str> = CONDITIONS.iter().map(|(w, _)| *w).collect();
-                format!("{word:?} is none of {}", words.join(", "))
+                format!("{word:?} is not one of {}", words.join(", "))
             })
         })?;
         found.push(Dependency {
@@ -63,13 +63,13 @@ pub fn order(services: &View<'_>, owners: &BTreeMap<String, String>) -> Result<V
                 .find(View::is_there)
                 .unwrap_or_else(|| services.clone());
             let error = place.wrong(format!(
-                "services wait for each other in a circle, among {}",
+                "dependency cycle among services {}",
                 names.join(", ")
             ));
             return Err(match owners.values().any(|owner| waits.contains_key(&**owner)) {
                 true => error.hint(
-                    "a service also waits for what the containers with network_mode: service:NAME in \
-                     its tasks wait for",
+                    "a service also inherits the dependencies of containers that join it with \
+                     network_mode: service:NAME",
                 ),
                 false => error,
             });

@@ -300,7 +300,7 @@ services:
     assert_eq!(waits(3), ["shop_web"]);
     assert_eq!(
         stack.warnings,
-        ["deploy.replicas is ignored (proxy): it runs in the tasks of web, which says it"]
+        ["deploy.replicas is ignored (proxy): it runs in the tasks of web, whose settings apply"]
     );
 }
 
@@ -325,7 +325,7 @@ fn a_service_comes_after_what_its_further_containers_wait_for() {
         "services:\n  app: {image: a}\n  proxy: {image: p, network_mode: \"service:app\", depends_on: [store]}\n  \
          store: {image: s, depends_on: [app]}\n",
     );
-    assert!(error.message.contains("among app, store"), "{error}");
+    assert!(error.message.contains("among services app, store"), "{error}");
     assert!(error.hint.contains("network_mode"), "{}", error.hint);
 }
 
@@ -336,11 +336,11 @@ fn a_container_of_another_service_has_no_network_of_its_own() {
         refused(&text).to_string()
     };
     let error = with("network_mode: \"service:web\", ports: [80]");
-    assert!(error.contains("it has the network of web"), "{error}");
+    assert!(error.contains("shares the network of web"), "{error}");
     let error = with("network_mode: \"service:wbe\"");
     assert!(error.contains("web"), "{error}");
     let error = with("network_mode: \"service:proxy\"");
-    assert!(error.contains("in a circle"), "{error}");
+    assert!(error.contains("in a cycle"), "{error}");
     let error = with("x-skep: {role: init}");
     assert!(error.contains("network_mode: service:NAME"), "{error}");
 }
@@ -395,5 +395,5 @@ fn a_volume_declares_its_kind_for_every_mount() {
     let kinds: Vec<&str> = mounts.iter().map(|m| m.volume_kind().word()).collect();
     assert_eq!(kinds, ["per-node", "shared", "default"]);
     let error = refused(&file("local")).to_string();
-    assert!(error.contains("none of single, per-node"), "{error}");
+    assert!(error.contains("expected single, per-node"), "{error}");
 }

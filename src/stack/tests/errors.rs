@@ -16,20 +16,20 @@ fn a_blank_from_a_web_page_is_named() {
 fn a_mistake_has_its_line_and_its_key() {
     let web = |line: &str| format!("services:\n  web:\n    image: nginx\n    {line}\n");
     for (line, words) in [
-        ("prots: [80]", "services.web.prots: there is no such key"),
+        ("prots: [80]", "services.web.prots: unknown key"),
         ("ports: 80", "expected a list"),
         ("ports: [{published: 80}]", "target is missing"),
-        ("ports: [{target: 80, mode: both}]", "none of ingress, host"),
+        ("ports: [{target: 80, mode: both}]", "not one of ingress, host"),
         ("deploy: {replicas: many}", "expected a whole number"),
-        ("deploy: {replicas: -1}", "no number that is possible here"),
-        ("deploy: {mode: all}", "none of replicated, global"),
+        ("deploy: {replicas: -1}", "not a valid number for this key"),
+        ("deploy: {mode: all}", "not one of replicated, global"),
         (
             "deploy: {mode: global, replicas: 2}",
             "replicas can only be used",
         ),
         (
             "deploy: {update_config: {order: first}}",
-            "none of stop-first, start-first",
+            "not one of stop-first, start-first",
         ),
         ("deploy: {resources: {limits: {memory: lots}}}", "512m"),
         (
@@ -39,12 +39,12 @@ fn a_mistake_has_its_line_and_its_key() {
         ("environment: [=1]", "expected KEY=value"),
         (
             "environment: {A: [1]}",
-            "expected a string or number, not a list",
+            "expected a string or number, got a list",
         ),
-        ("command: \"sh -c 'x\"", "quote is not closed"),
+        ("command: \"sh -c 'x\"", "unterminated single quote"),
         (
             "healthcheck: {test: [curl, x]}",
-            "begins with NONE, CMD, CMD-SHELL, HTTP or TCP",
+            "must start with NONE, CMD, CMD-SHELL, HTTP or TCP",
         ),
         ("healthcheck: {interval: 5}", "the unit is missing"),
         ("volumes: [\"data:/data\"]", "unknown volume \"data\""),
@@ -52,22 +52,22 @@ fn a_mistake_has_its_line_and_its_key() {
         ("volumes: [\"/a:/b:rww\"]", "did you mean rw?"),
         (
             "volumes: [{type: nfs, target: /x}]",
-            "none of bind, volume and tmpfs",
+            "expected bind, volume or tmpfs",
         ),
         (
             "volumes: [{type: tmpfs, target: /x, volume: {nocopy: true}}]",
-            "type: volume only",
+            "requires type: volume",
         ),
         ("secrets: [key]", "unknown name \"key\""),
         ("secrets: [{source: key, mode: \"999\"}]", "octal"),
         ("tty: maybe", "expected true or false"),
         ("depends_on: [db]", "unknown service \"db\""),
-        ("restart: often", "none of no, always"),
+        ("restart: often", "not one of no, always"),
         ("env_file: ./none.env", "none.env"),
-        ("memswap_limit: 1g", "needs a limit of memory"),
+        ("memswap_limit: 1g", "requires a memory limit"),
         ("security_opt: [secomp=x]", "did you mean seccomp?"),
         ("init: !include x", "unknown tag !include"),
-        ("gpus: some", "neither a number nor all"),
+        ("gpus: some", "expected a number or all"),
         ("platform: amd64", "linux/amd64"),
     ] {
         let error = refused(&web(line));
@@ -77,7 +77,7 @@ fn a_mistake_has_its_line_and_its_key() {
     let hint = refused(&web("prots: [80]")).hint;
     assert_eq!(hint, "did you mean ports?");
     let hint = refused(&web("mine: 1")).hint;
-    assert_eq!(hint, "keys of your own begin with x-");
+    assert_eq!(hint, "custom keys must start with x-");
 }
 
 #[test]
@@ -102,12 +102,12 @@ fn a_section_says_what_it_lacks() {
         ("", "no active service"),
         (
             "services: {a: {image: x, depends_on: {b: {condition: healthy}}}, b: {image: x}}",
-            "none of service_started",
+            "not one of service_started",
         ),
         ("services: {web: {command: x}}", "image is missing"),
         (
             "services: {a: {image: x, depends_on: [b]}, b: {image: x, depends_on: [a]}}",
-            "circle",
+            "cycle",
         ),
         (
             "services: {a: {image: x}}\nconfigs: {c: {}}",
@@ -127,11 +127,11 @@ fn a_section_says_what_it_lacks() {
         ),
         (
             "services: {a: {image: x}}\nsecrets: {c: {file: ./no, external: true}}",
-            "made elsewhere",
+            "cannot be set on an external",
         ),
         (
             "services: {a: {image: x}}\nconfigs: {c: {content: \"\"}}",
-            "nothing in it",
+            "content is empty",
         ),
     ] {
         let error = refused(text);

@@ -15,11 +15,12 @@ fn a_misplaced_or_misspelled_extension_is_named_with_its_place() {
     for (line, warning) in [
         (
             "deploy: {x-skep: {schedule: '@daily'}}",
-            "deploy.x-skep is ignored: x-skep belongs directly below a service",
+            "deploy.x-skep is ignored: x-skep belongs directly under a service",
         ),
         (
             "volumes: [{target: /a, x-skep: {backup: '@daily'}}]",
-            "volumes[0].x-skep is ignored: x-skep belongs below a volume in the top-level volumes",
+            "volumes[0].x-skep is ignored: x-skep belongs under a volume in the top-level \
+             volumes section",
         ),
         (
             "x-skpe: {canary: 1}",

@@ -103,7 +103,7 @@ services:
     let loaded = load(&[], &[]).unwrap();
     assert_eq!(
         loaded.warnings,
-        ["the variable GONE is not set: it stands for an empty string"]
+        ["the variable GONE is not set: defaulting to an empty string"]
     );
     let text = loaded.print().unwrap();
     assert!(
@@ -181,7 +181,7 @@ services:
         ("d.yaml", "include: [c.yaml]"),
     ];
     let error = loaded(&circle, &["c.yaml"]).unwrap_err();
-    assert!(error.message.contains("circle"), "{error}");
+    assert!(error.message.contains("cycle"), "{error}");
 
     // Seventeen files, of which the last would be read 65,536 times.
     let name = |number: usize| format!("{number}.yaml");
@@ -212,7 +212,7 @@ services:
     let files = [("c.yaml", main), ("lib/common.yaml", common)];
     insta::assert_snapshot!(loaded(&files, &["c.yaml"]).unwrap().print().unwrap());
     for (text, why) in [
-        ("services: {a: {extends: b}, b: {extends: a}}", "circle"),
+        ("services: {a: {extends: b}, b: {extends: a}}", "cycle"),
         (
             "services: {web: {image: x, extends: webb}}",
             "did you mean web?",
@@ -381,7 +381,7 @@ fn a_port_stays_on_its_address() {
     }
     for text in ["::1:80", "localhost:80:80", "127.0.0:80:80", "fe80::1:80"] {
         let error = port(text).unwrap_err();
-        assert!(error.message.contains("no address of a host"), "{error}");
+        assert!(error.message.contains("not an IP address"), "{error}");
     }
 }
 

@@ -52,7 +52,7 @@ async fn a_difference_is_told_once_whichever_object_comes_first() {
     });
     let said = warned(&swarm, &create, &outside).await;
     assert!(
-        said.len() == 1 && said[0].contains("call the externalName"),
+        said.len() == 1 && said[0].contains("connect to the externalName"),
         "{said:?}"
     );
 }

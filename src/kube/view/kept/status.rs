@@ -75,7 +75,7 @@ fn scaler(scaler: &Value, around: &Around<'_>) -> Value {
             "type": "AbleToScale",
             "status": "False",
             "reason": "FailedGetScale",
-            "message": "there is no workload of this kind and name",
+            "message": "no workload with this kind and name was found",
         });
         return json!({"spec": spec, "status": {"conditions": [condition]}});
     };
