@@ -77,7 +77,7 @@ pub fn unknown(what: &str, word: &str, known: &[&str]) -> String {
         .map(|near| format!(" did you mean {near}?"))
         .unwrap_or_default();
     format!(
-        "unknown {what} {word:?};{meant} there are {}",
+        "unknown {what} {word:?};{meant} valid values: {}",
         known.join(", ")
     )
 }
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(nearest("xyz", &known), None);
         assert_eq!(
             unknown("field", "xyz", &known),
-            "unknown field \"xyz\"; there are source, target, readonly"
+            "unknown field \"xyz\"; valid values: source, target, readonly"
         );
     }
 

@@ -69,7 +69,7 @@ impl Header {
             let start = text.len();
             let length = reader
                 .read_until(b'\n', &mut text)
-                .map_err(|error| Error::precondition(format!("cannot read the file: {error}")))?;
+                .map_err(|error| Error::precondition(format!("cannot read the backup: {error}")))?;
             if length == 0 {
                 return Err(damaged());
             }
@@ -102,26 +102,26 @@ impl Header {
                 decryptor.decrypt(keys.iter().map(|key| key as _))
             }
             (Opener::Passphrase(_), false) => {
-                return Err(Error::permission("the file is encrypted for a key, not with a passphrase")
+                return Err(Error::permission("the backup is encrypted for a key, not with a passphrase")
                     .hint("pass the private key with --identity FILE"));
             }
             (Opener::Identities(_), true) => {
-                return Err(Error::permission("the file is encrypted with a passphrase, not for a key")
+                return Err(Error::permission("the backup is encrypted with a passphrase, not for a key")
                     .hint("omit --identity"));
             }
         };
         opened.map(Opening).map_err(|error| match (error, opener) {
             (DecryptError::DecryptionFailed, Opener::Passphrase(_)) => {
-                Error::permission("the passphrase is wrong").hint("nothing was changed")
+                Error::permission("incorrect passphrase").hint("nothing was changed")
             }
             (DecryptError::NoMatchingKeys, Opener::Identities(keys)) => {
                 let keys: Vec<_> = keys.iter().map(|key| key.recipient().to_string()).collect();
-                Error::permission(format!("the file is not encrypted for {}", keys.join(" or ")))
+                Error::permission(format!("the backup is not encrypted for {}", keys.join(" or ")))
                     .hint("use the private key of one of the backup's recipients")
             }
             (DecryptError::ExcessiveWork { required, .. }, _) => Error::new(
                 Code::Unsupported,
-                format!("the file's scrypt work factor of 2^{required} exceeds the limit of 2^{WORK_MAX}"),
+                format!("the backup's scrypt work factor of 2^{required} exceeds the limit of 2^{WORK_MAX}"),
             ),
             _ => damaged(),
         })
@@ -129,7 +129,7 @@ impl Header {
 }
 
 fn damaged() -> Error {
-    Error::precondition("the file is damaged: its header was modified or truncated")
+    Error::precondition("the backup is damaged: its header was modified or truncated")
         .hint("use another backup, or copy this one again from where it was written")
 }
 
@@ -168,7 +168,7 @@ mod tests {
             b"content"
         );
         let wrong = opened(&sealed, &passphrase("battery staple")).unwrap_err();
-        assert!(wrong.message.contains("passphrase is wrong"), "{wrong}");
+        assert!(wrong.message.contains("incorrect passphrase"), "{wrong}");
         let key = Opener::Identities(vec![Identity::generate().unwrap()]);
         assert!(
             opened(&sealed, &key)

@@ -32,7 +32,7 @@ impl<R: BufRead> Read for Opening<R> {
         self.0.read(into).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => io::Error::new(
                 io::ErrorKind::InvalidData,
-                "the file is damaged: its content was modified or truncated",
+                "the backup is damaged: its content was modified or truncated",
             ),
             _ => error,
         })
