@@ -83,10 +83,11 @@ pub fn request(method: &str, path: &str, body: &str) -> Vec<u8> {
 
 fn take(stream: &mut impl BufRead, bytes: u64, into: &mut Vec<u8>) -> io::Result<()> {
     let taken = stream.take(bytes).read_to_end(into)?;
-    match u64::try_from(taken) == Ok(bytes) {
-        true => Ok(()),
-        false => Err(io::ErrorKind::UnexpectedEof.into()),
-    }
+    if u64::try_from(taken) == Ok(bytes) {
+Ok(())
+} else {
+Err(io::ErrorKind::UnexpectedEof.into())
+}
 }
 
 /// Reads the response's head: status, body framing, and whether the connection is kept.

@@ -139,10 +139,11 @@ fn services(args: &Args) -> io::Result<Vec<Value>> {
         let name = service.pointer("/Spec/Name").and_then(Value::as_str);
         name.is_some_and(|name| name.starts_with(&args.prefix))
     });
-    match all.is_empty() {
-        true => Err(io::Error::other("there is no service to ask about")),
-        false => Ok(all),
-    }
+    if all.is_empty() {
+Err(io::Error::other("there is no service to ask about"))
+} else {
+Ok(all)
+}
 }
 
 fn create(name: &str, image: &str) -> Vec<u8> {

@@ -100,10 +100,11 @@ impl Backups {
             if led.0 != now.term {
                 led = (now.term, Instant::now());
             }
-            let begins_at = match now.is_self {
-                true => self.subject.begins_at(&self.follow.world()),
-                false => None,
-            };
+            let begins_at = if now.is_self {
+self.subject.begins_at(&self.follow.world())
+} else {
+None
+};
             let mut pause = begins_at.map_or(LOOK_MAX, |at| {
                 let left = at.saturating_sub(now_ns()).max(0);
                 Duration::from_nanos(left.unsigned_abs()).min(LOOK_MAX)

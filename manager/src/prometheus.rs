@@ -102,13 +102,12 @@ impl Server {
         let stream = connect(&format!("{host}:{port}")).await;
         let host = host.trim_matches(['[', ']']);
         let stream = stream.map_err(|error| unreachable(&error))?;
-        match is_https {
-            true => {
-                let stream = https::begin(stream, host, self.authorities.as_deref()).await?;
+        if is_https {
+let stream = https::begin(stream, host, self.authorities.as_deref()).await?;
                 exchange(stream, request).await
-            }
-            false => exchange(stream, request).await,
-        }
+} else {
+exchange(stream, request).await
+}
     }
 }
 

@@ -24,10 +24,11 @@ pub fn digest(reference: &str) -> Option<&str> {
 /// Returns the reference with a tag, which is `latest` if it has none.
 fn tagged(name: &str) -> String {
     let last = name.rsplit('/').next().unwrap_or(name);
-    match last.contains(':') {
-        true => name.to_owned(),
-        false => format!("{name}:latest"),
-    }
+    if last.contains(':') {
+name.to_owned()
+} else {
+format!("{name}:latest")
+}
 }
 
 /// Returns the image with its tag, whose digest in the registry may change. `None` if there is no

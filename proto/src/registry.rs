@@ -172,10 +172,11 @@ async fn ask(helper: &str, registry: &str) -> Result<Option<Auth>> {
         .map_err(|e| failed(e.to_string()))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        return match said.contains("credentials not found") {
-            true => Ok(None),
-            false => Err(failed(said)),
-        };
+        return if said.contains("credentials not found") {
+Ok(None)
+} else {
+Err(failed(said))
+};
     }
     let secret: Secret =
         serde_json::from_slice(&output.stdout).map_err(|e| failed(format!("invalid response: {e}")))?;

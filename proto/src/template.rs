@@ -196,13 +196,14 @@ fn validate(text: &str, functions: &[(&str, Func)], bytes_max: usize) -> Result<
     let filled = fill(text, &Facts::sample(), functions, limits);
     filled
         .map(drop)
-        .map_err(|fault| match Instant::now() < until {
-            true => fault,
-            false => Fault {
+        .map_err(|fault| if Instant::now() < until {
+fault
+} else {
+Fault {
                 message: "template expansion timed out".to_owned(),
                 ..fault
-            },
-        })
+            }
+})
 }
 
 impl Facts {

@@ -151,10 +151,11 @@ impl<'a> From<&'a AuditRecord> for Record<'a> {
             action: &record.action,
             object: &record.object,
             detail: &record.detail,
-            result: match record.refused.is_empty() {
-                true => "done",
-                false => "refused",
-            },
+            result: if record.refused.is_empty() {
+"done"
+} else {
+"refused"
+},
             reason: &record.refused,
             manager: &record.manager,
         }

@@ -26,10 +26,11 @@ impl Each {
 
     /// Returns an error if any item failed.
     pub fn end(self) -> CommandResult {
-        match self.failed {
-            true => Err(CommandError::said(Exit::Failed)),
-            false => Ok(()),
-        }
+        if self.failed {
+Err(CommandError::said(Exit::Failed))
+} else {
+Ok(())
+}
     }
 }
 

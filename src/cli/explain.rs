@@ -60,10 +60,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     let explanation = session.client().await?.explain(reference).await?;
     say(ui, &args.format, &explanation)?;
-    match reference.is_empty() && !explanation.problems.is_empty() {
-        true => Err(CommandError::said(Exit::Failed)),
-        false => Ok(()),
-    }
+    if reference.is_empty() && !explanation.problems.is_empty() {
+Err(CommandError::said(Exit::Failed))
+} else {
+Ok(())
+}
 }
 
 fn say(ui: &mut Ui, format: &inspect::Format, explanation: &Explanation) -> CommandResult {
@@ -293,18 +294,18 @@ web.2, web.3 wait for a node: no suitable node (3 constraint; 1 memory)
         };
         let explanation = Explanation {
             headline: "2 things are wrong".into(),
-            notes: vec!["looked at 4 services, 3 nodes and 3 managers".into()],
+            notes: vec!["checked 4 services, 3 nodes and 3 managers".into()],
             problems: vec![
-                problem("node beta", "is down, for 3 min", &[]),
+                problem("node beta", "has been down for 3 min", &[]),
                 problem("service web", "1 of 2 running", &["web.2: no such image"]),
             ],
             ..Explanation::default()
         };
         insta::assert_snapshot!(text(&explanation, NOW), @r#"
 2 things are wrong
-  looked at 4 services, 3 nodes and 3 managers
+  checked 4 services, 3 nodes and 3 managers
 
-node beta: is down, for 3 min
+node beta: has been down for 3 min
 
 service web: 1 of 2 running
   web.2: no such image

@@ -125,10 +125,11 @@ impl Tasks {
                 .then_with(|| b.meta().created_at_ns.cmp(&a.meta().created_at_ns))
                 .then_with(|| a.id().cmp(b.id()))
         });
-        let id = |id: &str| match self.no_trunc {
-            true => id.to_owned(),
-            false => short_id(id),
-        };
+        let id = |id: &str| if self.no_trunc {
+id.to_owned()
+} else {
+short_id(id)
+};
         if self.quiet {
             return Ok(tasks.iter().map(|t| format!("{}\n", id(t.id()))).collect());
         }

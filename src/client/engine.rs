@@ -42,10 +42,11 @@ impl Engine {
 
     /// Opens a new connection, for one request of a client that may control this host.
     pub async fn connect(&self) -> Result<UnixStream> {
-        match self.is_guarded {
-            true => Err(guarded()),
-            false => self.open_connection().await,
-        }
+        if self.is_guarded {
+Err(guarded())
+} else {
+self.open_connection().await
+}
     }
 
     async fn open_connection(&self) -> Result<UnixStream> {

@@ -193,13 +193,14 @@ impl News {
                 Some(Part { scope, found })
             }
         };
-        let networks = match self.everything || self.networks {
-            true => Some(Part {
+        let networks = if self.everything || self.networks {
+Some(Part {
                 scope: Scope::All,
                 found: client.networks(Vec::new()).await?,
-            }),
-            false => None,
-        };
+            })
+} else {
+None
+};
         Ok(Changes {
             nodes,
             services,
@@ -215,10 +216,11 @@ impl News {
         if !all && self.tasks_of.is_empty() {
             return Ok(None);
         }
-        let terms = match all {
-            true => Vec::new(),
-            false => self.tasks_of.iter().map(|s| term("service", s)).collect(),
-        };
+        let terms = if all {
+Vec::new()
+} else {
+self.tasks_of.iter().map(|s| term("service", s)).collect()
+};
         let tasks = match client.tasks(terms).await {
             // A service was removed together with its last task.
             Err(error) if error.code() == Code::NotFound => {

@@ -52,10 +52,11 @@ async fn ask(path: PathBuf) -> Option<Error> {
     if !answer.starts_with("http/1.") {
         return None;
     }
-    let server = match answer.contains("\napi-version:") {
-        true => "Docker's API",
-        false => "an HTTP server",
-    };
+    let server = if answer.contains("\napi-version:") {
+"Docker's API"
+} else {
+"an HTTP server"
+};
     let beside = Some(path.with_file_name("skep.sock")).filter(|own| *own != path && own.exists());
     let own = beside.unwrap_or_else(|| DEFAULT_SOCKET.into());
     let message = format!(

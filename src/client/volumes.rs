@@ -141,10 +141,11 @@ impl Client {
 
     /// Lists the volumes of all nodes, and which of them cannot be reached.
     pub async fn inventory(&self, request: VolumesRequest) -> Result<Inventory> {
-        let limit = match request.sizes {
-            true => SIZES_TIMEOUT,
-            false => self.timeout().max(NODE_TIMEOUT),
-        };
+        let limit = if request.sizes {
+SIZES_TIMEOUT
+} else {
+self.timeout().max(NODE_TIMEOUT)
+};
         let mut control = self.control()?;
         let mut answers = self.bounded(control.volumes(request)).await?;
         let (mut all, mut errors) = (Volumes::default(), BTreeMap::new());

@@ -28,15 +28,16 @@ pub struct Disk;
 impl Files for Disk {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let mut data = Vec::new();
-        let read = match path.as_os_str() == "-" {
-            true => io::stdin()
+        let read = if path.as_os_str() == "-" {
+io::stdin()
                 .lock()
                 .take(BYTES_MAX + 1)
-                .read_to_end(&mut data),
-            false => std::fs::File::open(path)?
+                .read_to_end(&mut data)
+} else {
+std::fs::File::open(path)?
                 .take(BYTES_MAX + 1)
-                .read_to_end(&mut data),
-        }?;
+                .read_to_end(&mut data)
+}?;
         if read as u64 > BYTES_MAX {
             return Err(io::Error::other(format!(
                 "is larger than {BYTES_MAX} bytes"

@@ -85,13 +85,12 @@ pub fn mode(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         return Ok(node.clone());
     }
     let is_decimal = matches!(node.value, Value::Plain(_)) && !text.starts_with('0');
-    let bits = match is_decimal {
-        true => text.parse::<u32>().ok(),
-        false => {
-            let digits = text.strip_prefix("0o").unwrap_or(text);
+    let bits = if is_decimal {
+text.parse::<u32>().ok()
+} else {
+let digits = text.strip_prefix("0o").unwrap_or(text);
             u32::from_str_radix(digits, 8).ok()
-        }
-    };
+};
     match bits.filter(|bits| *bits <= 0o7777) {
         Some(bits) => Ok(Node::text(format!("{bits:04o}"), &node.at)),
         None => Err(place.wrong(
@@ -313,10 +312,11 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     };
     let is_path = |s: &str| s.starts_with(['/', '.', '~']);
     let is_bind = source.is_some_and(is_path);
-    let source = source.map(|s| match is_bind {
-        true => place.absolute(s),
-        false => s.to_owned(),
-    });
+    let source = source.map(|s| if is_bind {
+place.absolute(s)
+} else {
+s.to_owned()
+});
     if target.is_empty() || source.as_deref() == Some("") {
         return Err(place.wrong(at, format!("{text:?}: expected SOURCE:TARGET")));
     }

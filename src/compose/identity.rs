@@ -62,10 +62,11 @@ fn target(item: &Node, folder: &str) -> Option<String> {
     let path = item
         .get_text("target")
         .or_else(|| item.get_text("source"))?;
-    Some(match path.starts_with('/') {
-        true => clean(path),
-        false => clean(&format!("{folder}{path}")),
-    })
+    Some(if path.starts_with('/') {
+clean(path)
+} else {
+clean(&format!("{folder}{path}"))
+})
 }
 
 /// Resolves `.`, `..` and extra slashes.

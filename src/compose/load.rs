@@ -67,10 +67,11 @@ impl Loaded {
     /// Prints the tree as YAML. Literal dollar signs are escaped, so that the output loads to the
     /// same tree.
     pub fn print(&self) -> Result<String> {
-        match self.unfilled {
-            true => yaml::print(&self.tree),
-            false => yaml::print(&escaped(&self.tree)),
-        }
+        if self.unfilled {
+yaml::print(&self.tree)
+} else {
+yaml::print(&escaped(&self.tree))
+}
     }
 }
 
@@ -134,10 +135,11 @@ fn folder_of(here: &Path, file: &Path) -> PathBuf {
 }
 
 fn at(here: &Path, file: &Path) -> PathBuf {
-    match file.as_os_str() == "-" {
-        true => file.to_owned(),
-        false => here.join(file),
-    }
+    if file.as_os_str() == "-" {
+file.to_owned()
+} else {
+here.join(file)
+}
 }
 
 struct Loader<'a> {
@@ -201,10 +203,11 @@ impl Loader<'_> {
     fn documents(&self, paths: &[PathBuf]) -> Result<Vec<Document>> {
         let mut documents = Vec::new();
         for path in paths {
-            let name = match path.as_os_str() == "-" {
-                true => "stdin".to_owned(),
-                false => shown(path, &self.files.folder()),
-            };
+            let name = if path.as_os_str() == "-" {
+"stdin".to_owned()
+} else {
+shown(path, &self.files.folder())
+};
             let text = decoded(self.files.read(path), path, "--compose-file")?;
             let nodes = yaml::parse(&name, &text)?;
             self.read.set(self.read.get() + nodes.len().max(1));
@@ -505,9 +508,10 @@ trait HintOr {
 
 impl HintOr for Error {
     fn hint_or(self, hint: String) -> Self {
-        match self.hint.is_empty() {
-            true => self.hint(hint),
-            false => self,
-        }
+        if self.hint.is_empty() {
+self.hint(hint)
+} else {
+self
+}
     }
 }

@@ -24,10 +24,11 @@ pub fn decode(data: Vec<u8>) -> Result<String, String> {
         None => text,
     };
     // Some programs end lines with a carriage return alone.
-    Ok(match text.contains('\r') && !text.contains('\n') {
-        true => text.replace('\r', "\n"),
-        false => text,
-    })
+    Ok(if text.contains('\r') && !text.contains('\n') {
+text.replace('\r', "\n")
+} else {
+text
+})
 }
 
 /// Describes a non-ASCII space that parsers do not accept as whitespace. Searches the line where

@@ -48,10 +48,11 @@ fn one(word: &str) -> Result<String> {
         return Ok(format!("{part}={}", level(word)?));
     }
     let is_part = PARTS.contains(&word) || word.contains("::") || word.starts_with('[');
-    match is_part {
-        true => Ok(word.to_owned()),
-        false => level(word),
-    }
+    if is_part {
+Ok(word.to_owned())
+} else {
+level(word)
+}
 }
 
 /// Parses a level; accepts other daemons' names for levels too.

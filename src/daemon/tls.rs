@@ -70,10 +70,11 @@ impl DockerTcp {
         let certificates = |setting: &str, path: &Path| {
             let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
             let read: Vec<_> = read.map_err(|e| unusable(setting, path, &e))?;
-            match read.is_empty() {
-                true => Err(unusable(setting, path, &"no certificate found in the file")),
-                false => Ok(read),
-            }
+            if read.is_empty() {
+Err(unusable(setting, path, &"no certificate found in the file"))
+} else {
+Ok(read)
+}
         };
         let mut trusted = RootCertStore::empty();
         for root in certificates("tlscacert", &self.ca)? {

@@ -145,11 +145,12 @@ impl Authenticator {
             .filter_map(|value| value.to_str().ok())
             .flat_map(|text| text.split(';'))
             .filter_map(|pair| pair.trim().split_once('='));
-        match pairs.any(|(name, value)| name == wanted && is_same(value, &self.session)) {
-            true => Ok(()),
-            false => Err(Error::permission("this browser is not signed in")
-                .hint("open the address that skep dashboard printed when it started")),
-        }
+        if pairs.any(|(name, value)| name == wanted && is_same(value, &self.session)) {
+Ok(())
+} else {
+Err(Error::permission("this browser is not signed in")
+                .hint("open the address that skep dashboard printed when it started"))
+}
     }
 }
 

@@ -56,10 +56,11 @@ async fn tell(client: &Client, board: &Board, past: bool) -> Result<()> {
     let load = client.load(request).await?;
     let now_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(0);
     let at = now_ns / 1_000_000;
-    match past {
-        true => board.put_past(&snapshot::json(&json!({ "at": at, "past": hours(&load) }))),
-        false => board.put_load(&snapshot::json(&json!({ "at": at, "now": newest(&load) }))),
-    }
+    if past {
+board.put_past(&snapshot::json(&json!({ "at": at, "past": hours(&load) })))
+} else {
+board.put_load(&snapshot::json(&json!({ "at": at, "now": newest(&load) })))
+}
     Ok(())
 }
 

@@ -243,10 +243,11 @@ fn one<'a>(shown: &Current<'a>) -> Task<'a> {
         node: &task.node_id,
         state: task.state().into(),
         // For the page, a job's task that should complete counts as one that should run.
-        desired: match task.wants_to_run() {
-            true => TaskState::Running.into(),
-            false => task.desired().into(),
-        },
+        desired: if task.wants_to_run() {
+TaskState::Running.into()
+} else {
+task.desired().into()
+},
         since: status.map_or(0, |s| s.at_ns / MS),
         error: shown.error,
         waits: task.verdict.as_ref().map_or("", |v| v.summary.as_str()),

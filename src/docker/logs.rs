@@ -166,10 +166,11 @@ impl Printer {
             }
             Some(Item::Gap(gap)) => {
                 // Missing nodes are reported last, because clients stop at the first error.
-                let node = match gap.hostname.is_empty() {
-                    true => gap.node_id,
-                    false => gap.hostname,
-                };
+                let node = if gap.hostname.is_empty() {
+gap.node_id
+} else {
+gap.hostname
+};
                 self.gaps.push(format!("node {node}: {}", gap.reason));
                 Bytes::new()
             }
@@ -233,10 +234,11 @@ impl Printer {
     }
 
     fn frame(&self, stream: u8, text: &[u8], out: &mut Vec<u8>) {
-        match self.framed {
-            true => frame(stream, text, out),
-            false => out.extend_from_slice(text),
-        }
+        if self.framed {
+frame(stream, text, out)
+} else {
+out.extend_from_slice(text)
+}
     }
 }
 

@@ -146,10 +146,11 @@ pub(super) async fn inspect(call: &Call<'_>) -> ApiResult {
         && call.query.get("scope") != "local"
         && let Some(local) = LocalNetwork::find(call.router.engine(), reference).await?
     {
-        found = match is_manager {
-            true => resolve(call, local.swarm.id()).await?,
-            false => Some(local.swarm),
-        };
+        found = if is_manager {
+resolve(call, local.swarm.id()).await?
+} else {
+Some(local.swarm)
+};
     }
     let Some(network) = found else {
         let response = call.router.engine().ask(Method::GET, &call.target).await?;

@@ -105,10 +105,11 @@ pub(super) async fn service(call: &Call<'_>) -> ApiResult {
 /// Converts a service for a client of API `version`.
 fn for_version(service: &Service, networks: &NetworkIndex, version: Version) -> json::Service {
     let shown = json::Service::for_api(service, networks);
-    match version < NETWORKS_OF_TASKS_SINCE {
-        true => shown.for_old_clients(),
-        false => shown,
-    }
+    if version < NETWORKS_OF_TASKS_SINCE {
+shown.for_old_clients()
+} else {
+shown
+}
 }
 
 /// Answers `GET /tasks`.

@@ -191,10 +191,11 @@ impl Router {
     /// Refuses a client whose context is revoked or has expired. Every request begins with it,
     /// because some of them do not reach the managers.
     pub(super) async fn admit(&self) -> Result<(), Error> {
-        match self.is_context {
-            true => self.client.mark().await.map(|_| ()),
-            false => Ok(()),
-        }
+        if self.is_context {
+self.client.mark().await.map(|_| ())
+} else {
+Ok(())
+}
     }
 
     /// Waits until the client may no longer use an open connection.

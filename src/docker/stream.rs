@@ -30,10 +30,11 @@ pub(super) const SYSTEM_ERROR: u8 = 3;
 
 /// Returns the stream's media type.
 pub(super) fn kind(framed: bool, version: Version) -> HeaderValue {
-    HeaderValue::from_static(match framed && version >= MULTIPLEXED_SINCE {
-        true => MULTIPLEXED,
-        false => RAW,
-    })
+    HeaderValue::from_static(if framed && version >= MULTIPLEXED_SINCE {
+MULTIPLEXED
+} else {
+RAW
+})
 }
 
 /// Appends a frame: stream number, three zero bytes, length, data.

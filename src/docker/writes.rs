@@ -92,10 +92,11 @@ pub(super) async fn update_service(call: &Call<'_>, sent: Incoming) -> ApiResult
             ));
         }
     }
-    let unpinned = match rollback {
-        true => None,
-        false => pin(call, &mut spec, before.as_ref()).await,
-    };
+    let unpinned = if rollback {
+None
+} else {
+pin(call, &mut spec, before.as_ref()).await
+};
     let verb = UpdateService {
         service: service_id,
         version,

@@ -77,10 +77,11 @@ pub(crate) fn row(kind: &str, mut item: Value, include: Include, now: i64) -> Va
 /// Returns the table of some objects of one kind. The columns' definitions may be left out, as in
 /// all events of a watch but the first. [`crate::list`] writes long tables.
 pub fn table(kind: &str, items: &[Value], include: Include, now: i64, has_columns: bool) -> Value {
-    let definitions = match has_columns {
-        true => definitions(kind),
-        false => json!([]),
-    };
+    let definitions = if has_columns {
+definitions(kind)
+} else {
+json!([])
+};
     let rows = items
         .iter()
         .map(|item| row(kind, item.clone(), include, now));

@@ -237,10 +237,11 @@ fn int_or_text(field: &'static Field, bytes: &[u8]) -> Result<Value, Malformed> 
             _ => {}
         }
     }
-    Ok(match is_text {
-        true => json!(word),
-        false => json!(number),
-    })
+    Ok(if is_text {
+json!(word)
+} else {
+json!(number)
+})
 }
 
 /// Decodes a time; null if it is unset or out of range.

@@ -339,10 +339,11 @@ fn note(swarm: &Swarm, row: &Row) -> (Tone, String) {
         }
         Row::Host(host) => (Tone::Warning, host.message.clone()),
         Row::Service(service) if !service.update.is_empty() => {
-            let tone = match service.is_update_stuck {
-                true => Tone::Bad,
-                false => Tone::Warning,
-            };
+            let tone = if service.is_update_stuck {
+Tone::Bad
+} else {
+Tone::Warning
+};
             (tone, service.update.clone())
         }
         Row::Service(service) if service.is_stopped => (Tone::Quiet, "stopped".to_owned()),

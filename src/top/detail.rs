@@ -117,10 +117,11 @@ impl Detail {
         let has_names = matches!(self.about, About::Service(_));
         let mut lines: VecDeque<Line> = VecDeque::new();
         for entry in self.log.iter().rev().skip(self.back) {
-            let name = match has_names && !entry.task.is_empty() {
-                true => format!("{} ", entry.task),
-                false => String::new(),
-            };
+            let name = if has_names && !entry.task.is_empty() {
+format!("{} ", entry.task)
+} else {
+String::new()
+};
             let text = format!("{name}{}", entry.text);
             let pieces = wrap(&one_line(&text), width.max(1));
             for piece in pieces.iter().rev() {

@@ -133,10 +133,11 @@ impl Line {
         for (tone, text) in &self.0 {
             let text = cut(text, left);
             left -= width(&text).min(left);
-            let text = match look.unicode {
-                true => text,
-                false => text.chars().map(ascii).collect(),
-            };
+            let text = if look.unicode {
+text
+} else {
+text.chars().map(ascii).collect()
+};
             match look.code(*tone) {
                 "" => out.push_str(&text),
                 code => out.extend(["\x1b[", code, "m", &text, "\x1b[0m"]),

@@ -178,10 +178,11 @@ impl List {
         let fields = self.columns().iter().map(|c| c.field);
         let fields: Vec<Field> = fields.filter(|f| f.has_order()).collect();
         let at = fields.iter().position(|f| *f == self.sort).unwrap_or(0);
-        let next = match is_right {
-            true => at + 1,
-            false => at + fields.len() - 1,
-        };
+        let next = if is_right {
+at + 1
+} else {
+at + fields.len() - 1
+};
         if let Some(field) = fields.get(next % fields.len().max(1)) {
             (self.sort, self.is_reverse) = (*field, false);
         }
@@ -204,10 +205,11 @@ impl List {
         let rows = self.rows.iter().enumerate().skip(self.first).take(height);
         for (at, row) in rows {
             let line = columns::cells(&columns, swarm, row, now_ns);
-            lines.push(match at == self.at {
-                true => line.toned(Tone::Chosen, width),
-                false => line,
-            });
+            lines.push(if at == self.at {
+line.toned(Tone::Chosen, width)
+} else {
+line
+});
         }
         if self.rows.is_empty() {
             let text = match (self.filter.as_str(), &self.of) {

@@ -442,10 +442,11 @@ impl Screen {
     fn path(&mut self) -> Line {
         let mut line = Line::default();
         for (at, name) in TABS.iter().enumerate() {
-            let tone = match at == self.tab {
-                true => Tone::Chosen,
-                false => Tone::Plain,
-            };
+            let tone = if at == self.tab {
+Tone::Chosen
+} else {
+Tone::Plain
+};
             line.push(tone, &format!(" {} {name} ", at + 1));
         }
         for place in &self.inside {

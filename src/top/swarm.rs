@@ -103,10 +103,11 @@ impl Swarm {
         for (service, all) in &tasks.by_service {
             self.uncount(service);
             let shown: Vec<Arc<Task>> = current(all).iter().map(|t| Arc::new(task(t))).collect();
-            match shown.is_empty() {
-                true => self.tasks.remove(service),
-                false => self.tasks.insert(service.clone(), shown),
-            };
+            if shown.is_empty() {
+self.tasks.remove(service)
+} else {
+self.tasks.insert(service.clone(), shown)
+};
             if !tasks.all {
                 self.count(service);
             }

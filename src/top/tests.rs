@@ -72,10 +72,11 @@ fn task(service: &str, name: &str, slot: u64, node: &str) -> Task {
         node_id: node.into(),
         desired: TaskState::Running.into(),
         status: Some(TaskStatus {
-            state: match is_placed {
-                true => TaskState::Running.into(),
-                false => TaskState::Pending.into(),
-            },
+            state: if is_placed {
+TaskState::Running.into()
+} else {
+TaskState::Pending.into()
+},
             at_ns: NOW - 300_000_000_000 * slot as i64,
             ..TaskStatus::default()
         }),

@@ -125,10 +125,11 @@ impl Ui {
 
     /// Writes data to stdout, unchanged except that control characters are escaped on a terminal.
     pub fn data(&mut self, text: &str) -> io::Result<()> {
-        match self.out_tty {
-            true => self.bytes(plain(text).as_bytes()),
-            false => self.bytes(text.as_bytes()),
-        }
+        if self.out_tty {
+self.bytes(plain(text).as_bytes())
+} else {
+self.bytes(text.as_bytes())
+}
     }
 
     /// Writes a line of data to stdout.
@@ -188,10 +189,11 @@ impl Ui {
         let label = self.styled(Style::Error, "Error:");
         let translated = self.terms.error(error);
         // A short name of a service may be part of any word in the message.
-        let mention = match translated.is_some() && error.object.starts_with("service ") {
-            true => error.object.as_str(),
-            false => name_of(&error.object),
-        };
+        let mention = if translated.is_some() && error.object.starts_with("service ") {
+error.object.as_str()
+} else {
+name_of(&error.object)
+};
         let error = translated.as_ref().unwrap_or(error);
         let mut text = error.to_string();
         if !text.contains(mention) {
@@ -298,7 +300,7 @@ mod tests {
         ui.error(&Error::new(Code::OutOfSequence, "changed meanwhile").on("service web"));
         assert_eq!(
             seen.err(),
-            "Error: service web not found\nHint: skep service ls lists what there is\n\
+            "Error: service web not found\nHint: run skep service ls to list them\n\
              Error: service web: changed meanwhile\n"
         );
     }

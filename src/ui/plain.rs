@@ -24,10 +24,11 @@ fn spelled(text: &str, is_odd: impl Fn(char) -> bool) -> Cow<'_, str> {
     }
     let mut out = String::with_capacity(text.len() + 16);
     for c in text.chars() {
-        match is_odd(c) {
-            true => out.extend(c.escape_unicode()),
-            false => out.push(c),
-        }
+        if is_odd(c) {
+out.extend(c.escape_unicode())
+} else {
+out.push(c)
+}
     }
     Cow::Owned(out)
 }

@@ -194,10 +194,11 @@ fn containers_run_by_hand_join_attachable_networks_on_every_host(lab: &Lab) {
     lab.ok(1, &["service", "rm", "web"]);
     let refused = eventually(CONVERGE, "only containers are left", || {
         let said: Said = lab.skep(1, &["network", "rm", "back"]);
-        match said.err.contains("container") {
-            true => Ok(said),
-            false => Err(said.to_string()),
-        }
+        if said.err.contains("container") {
+Ok(said)
+} else {
+Err(said.to_string())
+}
     });
     refused.expect_refusal(
         1,
@@ -325,12 +326,12 @@ fn addresses_that_people_choose_stay_with_their_places(lab: &Lab) {
 
     let flag = "name=office,vip=10.60.0.50";
     let refused = lab.skep(1, &["service", "create", "--network", flag, IMAGE]);
-    refused.expect_refusal(1, &["10.60.0.50 is chosen for service db"]);
+    refused.expect_refusal(1, &["10.60.0.50 is a static address of service db"]);
     let refused = lab.skep(1, &["service", "scale", "db=3"]);
     refused.expect_refusal(1, &["2 addresses for 3 replicas"]);
     let flag = "name=office,ip=10.61.0.1";
     let refused = lab.skep(1, &["service", "create", "--network", flag, IMAGE]);
-    refused.expect_refusal(1, &["not of network office", "10.60.0.0/24"]);
+    refused.expect_refusal(1, &["not a usable address on network office", "10.60.0.0/24"]);
 
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("compose.yaml");

@@ -223,7 +223,7 @@ fn scheduled_backups_outlive_their_leader_and_tell_why_they_fail(lab: &Lab) {
     });
 
     fs::rename(&to, &away).unwrap();
-    let reason = format!("there is no directory {directory} on this host");
+    let reason = format!("directory {directory} does not exist on this host");
     eventually(CONVERGE, "the reason is told", || {
         let told = lab.ok(other, &["info"]);
         told.contains(&reason).then_some(()).ok_or(told)

@@ -55,7 +55,7 @@ fn a_manager_on_an_old_copy_gets_its_workers_back(lab: &Lab) {
     until_says(lab, 1, "info", "skep swarm init --force-new-cluster");
     lab.ok(1, &["swarm", "init", "--force-new-cluster"]);
     until_says(lab, 1, "explain", "nothing is wrong");
-    until_says(lab, 2, "info", "containers here are newer");
+    until_says(lab, 2, "info", "containers on this node are newer");
     assert_eq!(lab.containers(&[2, 3], "newer"), newer);
     assert_eq!(lab.containers(&[1, 2, 3], "web"), web);
 }

@@ -69,7 +69,7 @@ fn the_drill_ends_the_leader_and_counts_what_was_felt(lab: &Lab, web: &[Containe
         // A drill ends only a leader that has led since the drill began.
         let said = eventually(CONVERGE, "nobody else takes the lead before", || {
             let said = lab.skep(1, &args);
-            if said.err.contains("this manager does not lead") {
+            if said.err.contains("this manager is not the leader") {
                 Err(said.to_string())
             } else {
                 Ok(said)
@@ -116,7 +116,7 @@ fn a_killed_leader_is_replaced_at_once_and_no_container_notices(lab: &Lab, web: 
 fn the_partition_drill_checks_both_sides(lab: &Lab) {
     let report = eventually(CONVERGE, "a conclusive drill", || {
         let said = lab.skep(1, &["drill", "partition", "--format", "json"]);
-        if said.err.contains("does not lead") || said.err.contains("inconclusive") {
+        if said.err.contains("is not the leader") || said.err.contains("inconclusive") {
             return Err(said.to_string());
         }
         said.expect_ok("the drill");

@@ -92,14 +92,14 @@ fn a_service_follows_its_tag_but_not_to_a_broken_image() {
     });
 
     push("ENV V=3\nENTRYPOINT [\"/bin/sh\", \"-c\", \"exit 1\"]");
-    told("not tried again", true);
+    told("will not be retried", true);
     until_state(&lab, "web", "rollback_completed");
     until_values(&lab, "web", &["2", "2"]);
 
     switch.store(false, Ordering::Relaxed);
-    told("cannot be looked up", true);
+    told("have been failing for", true);
     switch.store(true, Ordering::Relaxed);
-    told("cannot be looked up", false);
+    told("have been failing for", false);
     // The registry has answered with the broken image, and that was left alone.
     until_state(&lab, "web", "rollback_completed");
     let shown = lab.ok(1, &["service", "inspect", "--pretty", "web"]);

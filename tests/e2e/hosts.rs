@@ -127,7 +127,7 @@ fn a_host_that_was_cut_off_for_long_runs_nothing_twice_when_it_is_back(lab: &Lab
 
 fn a_worker_that_stays_away_is_forgotten_and_told_why(lab: &Lab) {
     lab.skep(1, &["swarm", "update", "--forget-nodes-after", "10m"])
-        .expect_refusal(1, &["less than an hour"]);
+        .expect_refusal(1, &["at least an hour"]);
     lab.ok(1, &["swarm", "update", "--forget-nodes-after", "1h"]);
     lab.run(&["kill-daemon", "2"]);
     lab.until_node(1, 2, "Status", "Down");

@@ -88,11 +88,11 @@ fn a_removed_node_is_refused_at_once() {
     lab.create("web", 3, &[]);
     let third = lab.name(3);
     let stolen = credentials(&lab, 3);
-    // The node's task runs already, so no manager has named an image that it may fetch.
+    // The node's task runs already, so no manager has authorised an image that it may fetch.
     let image_id = lab.docker(2, &["image", "inspect", "-f", "{{.Id}}", IMAGE]);
     let image_id = image_id.trim();
     let said = ask_for_a_part(&lab, 2, image_id, &stolen);
-    assert!(said.contains("no manager has named"), "{said}");
+    assert!(said.contains("no manager has authorised"), "{said}");
     lab.skep(1, &["node", "rm", &third])
         .expect_refusal(1, &["--force"]);
     lab.ok(1, &["node", "rm", "--force", &third]);
@@ -363,7 +363,7 @@ fn a_root_of_ones_own_takes_over_without_a_restart(lab: &Lab) {
             &wrong,
         ],
     )
-    .expect_refusal(1, &["--ca-key", "does not belong", "--ca-cert"]);
+    .expect_refusal(1, &["--ca-key", "does not match", "--ca-cert"]);
     assert_eq!(lab.token("worker"), worker);
 
     // The rotation also works through a follower.

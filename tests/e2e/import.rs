@@ -28,10 +28,11 @@ fn old_swarm(lab: &Lab, folder: &Path) {
     let node = lab.name(2);
     eventually(CONVERGE, "the second node is known", || {
         let nodes = lab.docker(1, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
-        match nodes.contains(&format!("{node} Ready")) {
-            true => Ok(()),
-            false => Err(nodes),
-        }
+        if nodes.contains(&format!("{node} Ready")) {
+Ok(())
+} else {
+Err(nodes)
+}
     });
     eventually(CONVERGE, "the second node has a label", || {
         // Refused if the node changes at this moment.
@@ -89,13 +90,13 @@ fn a_docker_swarm_moves_in() {
         "network back: create\n",
         "config site: create\n",
         &format!("node {node}: add labels zone=eu\n"),
-        "secret key: to be made by you\n",
-        "service safe: create once there is key\n",
+        "secret key: create manually\n",
+        "service safe: create later, needs key\n",
         "service web: create\n",
     ] {
         assert!(said.out.contains(words), "{words}: {said}");
     }
-    assert!(said.err.contains("service old: is here already"), "{said}");
+    assert!(said.err.contains("service old: already exists"), "{said}");
     assert!(said.err.contains("skep secret create key -"), "{said}");
     let names = ["service", "ls", "--format", "{{.Name}}"];
     assert_eq!(lab.ok(2, &names), "old\n", "a plan changes nothing");
@@ -103,7 +104,7 @@ fn a_docker_swarm_moves_in() {
     // The import creates all that it can, although one service must wait for its secret.
     let apply = ["import", "--from-docker", &engine, "--apply"];
     lab.skep(2, &apply)
-        .expect_refusal(1, &["service safe is not made yet: it needs key"]);
+        .expect_refusal(1, &["service safe was not created yet: it needs key"]);
     let web = lab.until_containers(&[2], "web", 1);
     let read = |what: &[&str]| lab.docker(2, &[&["exec", &web[0].id], what].concat());
     assert_eq!(read(&["cat", "/etc/site"]), "from the old house\n");
@@ -127,7 +128,7 @@ fn a_docker_swarm_moves_in() {
     said.expect_ok("nothing more");
     assert_eq!(said.out, "", "{said}");
     assert!(
-        said.err.contains("All that the Docker Swarm has is here"),
+        said.err.contains("has already been imported"),
         "{said}"
     );
 }
@@ -220,7 +221,7 @@ fn an_interrupted_takeover_finishes_or_goes_back() {
     assert_eq!(lab.ok(1, &["service", "ls", "-q"]), "");
 
     let said = interrupt(&lab, &takeover, Signal::SIGINT);
-    assert!(said.contains("runs the services again"), "{said}");
+    assert!(said.contains("running in the Docker Swarm again"), "{said}");
     assert_eq!(in_db("cat /data/log"), "old\n");
 
     interrupt(&lab, &takeover, Signal::SIGKILL);

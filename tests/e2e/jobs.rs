@@ -100,7 +100,7 @@ fn jobs_run_to_their_end_and_say_so_when_they_cannot(lab: &Lab) {
     let tries = lab.tasks(1, "bad").unwrap();
     assert_eq!(tries.len(), 2, "it was tried twice: {tries:?}");
     let told = lab.ok(1, &["explain", "bad"]);
-    assert!(told.contains("not tried again"), "{told}");
+    assert!(told.contains("will not be retried"), "{told}");
     lab.job("worse", "replicated-job", &["--update-delay", "1s"], "true")
         .expect_refusal(1, &["jobs may not have an update config"]);
 }
@@ -157,7 +157,7 @@ fn a_job_runs_by_the_clock_and_by_hand(lab: &Lab) {
     // Its runs may not overlap.
     let said = eventually(CONVERGE, "its last run has ended", || {
         let said = lab.skep(1, &["service", "run", "tick"]);
-        if said.err.contains("still goes on") {
+        if said.err.contains("still in progress") {
             Err(said.to_string())
         } else {
             Ok(said)
@@ -222,7 +222,7 @@ fn a_service_starts_after_the_ones_that_it_depends_on(lab: &Lab) {
             "db",
         ],
     )
-    .expect_refusal(1, &["wait for each other", "db -> site -> db"]);
+    .expect_refusal(1, &["dependency cycle", "db -> site -> db"]);
     // Dependencies matter for the first start only.
     lab.ok(1, &["service", "rm", "db"]);
     lab.ok(1, &["service", "restart", "site"]);

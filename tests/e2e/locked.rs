@@ -145,7 +145,7 @@ fn a_locked_manager_waits_for_its_key_and_containers_run_on() {
     lab.ok(leader, &["swarm", "update", "--autolock=false"]);
     until_locked(&lab, &[1, 2, 3], false);
     lab.skep(leader, &["swarm", "unlock-key"])
-        .expect_refusal(1, &["no unlock key"]);
+        .expect_refusal(1, &["not an unlock key"]);
     lab.skep(leader, &["swarm", "unlock-key", "--rotate"])
         .expect_refusal(1, &["autolock is not turned on"]);
     restart(&lab, third);

@@ -51,7 +51,7 @@ fn cannot_go_on(lab: &Lab) {
     let more = ["--timeout", "3s", name.as_str()];
     let said = lab.skep(1, &[&args[..], &more].concat());
     assert_eq!(said.code, 3, "{said}");
-    assert!(said.err.contains("waits for its successor"), "{said}");
+    assert!(said.err.contains("is waiting for its replacement"), "{said}");
     assert_eq!(lab.containers(&[2], "only"), before);
     let told = lab.ok(1, &["explain", "only"]);
     assert!(told.contains("which is drained"), "{told}");
@@ -61,7 +61,7 @@ fn cannot_go_on(lab: &Lab) {
     ] {
         let told = lab.ok(1, &[look, &[name.as_str()]].concat());
         assert!(
-            told.contains("waits for its successor: no suitable node"),
+            told.contains("is waiting for its replacement: no suitable node"),
             "{told}"
         );
     }
@@ -99,7 +99,7 @@ fn the_service_says_who_stays(lab: &Lab) {
         "one is waited for"
     );
     let told = lab.ok(1, &["explain", "kept"]);
-    assert!(told.contains("is silent for"), "{told}");
+    assert!(told.contains("has been unreachable for"), "{told}");
     lab.run(&["heal", "3"]);
     lab.until_node(1, 3, "Status", "Ready");
     for (service, expected) in [("old", &old), ("new", &new), ("kept", &kept)] {

@@ -24,10 +24,11 @@ impl Lab {
         let what = format!("{name} has {count} addresses");
         eventually(CONVERGE, &what, || {
             let found = self.resolved(from, name);
-            match found.len() == count {
-                true => Ok(found),
-                false => Err(format!("{found:?}")),
-            }
+            if found.len() == count {
+Ok(found)
+} else {
+Err(format!("{found:?}"))
+}
         })
     }
 
@@ -40,10 +41,11 @@ impl Lab {
             "printf 'GET /cgi-bin/index.cgi HTTP/1.0\\r\\n\\r\\n' | nc -w 2 {address} 80 2>&1; true"
         );
         let said = self.docker(from.host, &["exec", &from.id, "sh", "-c", &ask]);
-        match said.contains("Hello from") {
-            true => Ok(said),
-            false => Err(said),
-        }
+        if said.contains("Hello from") {
+Ok(said)
+} else {
+Err(said)
+}
     }
 }
 

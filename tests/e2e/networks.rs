@@ -96,10 +96,11 @@ impl Lab {
     #[track_caller]
     pub fn until_answered(&self, addr: &str, tasks: &[&str]) {
         let what = format!("{tasks:?} answer at {addr}");
-        let client = match addr.starts_with('[') {
-            true => self.gateway6().to_string(),
-            false => self.gateway(),
-        };
+        let client = if addr.starts_with('[') {
+self.gateway6().to_string()
+} else {
+self.gateway()
+};
         eventually(CONVERGE, &what, || {
             let mut seen = BTreeSet::new();
             for _ in 0..tasks.len() * 2 {

@@ -48,23 +48,23 @@ fn a_way_between_tasks_is_walked_to_where_it_breaks() {
         let is_said = said.code == 1 && said.out.matches("4789").count() == 2;
         is_said.then_some(()).ok_or(said.to_string())
     });
-    lab.until_broken("db", &["nothing of networks passes", "4789"]);
+    lab.until_broken("db", &["no overlay traffic gets", "4789"]);
     lab.inside(2, &[&["iptables", "-D", "INPUT"][..], &closed].concat());
     lab.until_networks_are_well(1);
 
     let open = lab.until_open("db:80");
     for step in [
         "name db",
-        "service's address",
+        "service address",
         "db.1 on",
         "1450 bytes",
         "port 80",
     ] {
         assert!(open.out.contains(step), "{step}: {open}");
     }
-    lab.until_broken("db:81", &["port 81", "nothing listens"]);
-    lab.until_broken("far", &["no common network", "--network-add"]);
-    lab.until_broken("nobody", &["no service"]);
+    lab.until_broken("db:81", &["port 81", "nothing is listening"]);
+    lab.until_broken("far", &["do not share a network", "--network-add"]);
+    lab.until_broken("nobody", &["no such service"]);
 
     a_published_port_is_reached_at_the_own_hosts_address(&lab, &first);
 
@@ -73,7 +73,7 @@ fn a_way_between_tasks_is_walked_to_where_it_breaks() {
         add chain ip small in { type filter hook input priority -10; }
         add rule ip small in udp dport 4789 udp length > 1000 drop";
     lab.inside(2, &["nft", small]);
-    lab.until_broken("db", &["1450 bytes do not pass"]);
+    lab.until_broken("db", &["1450 bytes do not get"]);
 }
 
 /// `place` is the constraint of the first host.

@@ -109,11 +109,11 @@ fn people_do_what_their_role_allows_until_it_is_revoked() {
         people.skep("ann", args).expect_refusal(1, &[refused]);
     }
     let tokens = people.skep("ann", &["swarm", "join-token", "worker"]);
-    tokens.expect_refusal(1, &["no join tokens"]);
+    tokens.expect_refusal(1, &["not permitted to view join tokens"]);
     let said = people.docker("ann", &["service", "rm", "web"]);
     said.expect_refusal(1, &[refused, "service rm"]);
     let said = people.docker("ann", &["ps"]);
-    said.expect_refusal(1, &["for administrators"]);
+    said.expect_refusal(1, &["only administrators"]);
 
     // A deployer writes its stack, by either client.
     let stack = folder.path().join("stack.yml");
@@ -217,7 +217,7 @@ fn an_administrator_builds_on_the_manager(people: &People<'_>) {
     let mount = ["--mount", "source=tmp-data,target=/data"];
     let create = [&create[..], &mount, &["--build", source, "team/built:1"]].concat();
     let said = people.skep("dan", &create);
-    said.expect_refusal(1, &["was not built", "needs an administrator's context"]);
+    said.expect_refusal(1, &["failed to build", "requires an administrator context"]);
     people.skep("eve", &create).expect_ok("a build");
     let motd = people.skep("eve", &["service", "exec", "tmp-built", "cat", "/motd"]);
     assert_eq!(motd.out, "from afar\n", "{motd}");

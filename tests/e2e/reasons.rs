@@ -45,7 +45,7 @@ fn the_first_cause_of_a_failure_is_told_wherever_one_looks() {
     let missing = "127.0.0.1:1/missing:1";
     let flags = ["gone", "--no-resolve-image", missing];
     let said = lab.skep(1, &[&create[..], &flags].concat());
-    said.expect_refusal(4, &["is not started, after", "tries", missing]);
+    said.expect_refusal(4, &["failed to start after", "attempts", missing]);
 
     // The engine may die while a task of the crash loop runs, which counts from its third failure.
     eventually(CONVERGE, "the crash loop has begun", || {

@@ -51,8 +51,8 @@ fn a_service_brings_the_credentials_of_its_images_registry() {
 
     let auth = "--with-registry-auth";
     let refused = [
-        ("bare", vec!["--detach"], &right, "wants credentials"),
-        ("wrong", vec!["--detach", auth], &wrong, "does not accept"),
+        ("bare", vec!["--detach"], &right, "requires credentials"),
+        ("wrong", vec!["--detach", auth], &wrong, "registry rejected"),
     ];
     for (name, flags, home, words) in refused {
         create(name, &of(&guarded), &flags, home.path()).expect_ok("create");

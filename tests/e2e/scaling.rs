@@ -64,7 +64,7 @@ fn replicas_follow_the_load_up_and_down(lab: &Lab) {
     println!("4 replicas after {:?}", began.elapsed());
     let why = lab.ok(1, &["explain", "busy"]);
     assert!(
-        why.contains("CPU use is") && why.contains("target 50%"),
+        why.contains("CPU usage is") && why.contains("target 50%"),
         "{why}"
     );
 
@@ -98,7 +98,7 @@ fn an_unknown_load_is_said_and_changes_nothing(lab: &Lab) {
     );
     eventually(Duration::from_secs(180), "operators are told", || {
         let why = lab.ok(1, &["explain", "web"]);
-        let told = why.contains("is unknown: Prometheus at http://127.0.0.1:1 cannot");
+        let told = why.contains("is unavailable: Prometheus at http://127.0.0.1:1 cannot");
         told.then_some(()).ok_or(why)
     });
     let said = lab.ok(1, &["service", "scale", "web=2"]);

@@ -136,5 +136,5 @@ fn the_swarm_is_live_on_a_terminal() {
     terminal.press("exit\n");
 
     let refused = lab.skep(1, &["top"]);
-    refused.expect_refusal(1, &["needs a terminal", "skep stats --no-stream"]);
+    refused.expect_refusal(1, &["requires a terminal", "skep stats --no-stream"]);
 }

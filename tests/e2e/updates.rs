@@ -190,7 +190,7 @@ fn canaries_are_promoted_or_called_off(lab: &Lab) {
     until_values(lab, "web", &["2", "2", "2"]);
     until_state(lab, "web", "rollback_completed");
     lab.skep(1, &["service", "promote", "web"])
-        .expect_refusal(1, &["web", "no update under way"]);
+        .expect_refusal(1, &["web", "no update in progress"]);
 }
 
 fn an_unhealthy_task_is_replaced_and_its_last_probe_told(lab: &Lab) {

@@ -219,7 +219,7 @@ impl Busy<'_> {
             assert!(level.contains(&behind), "{level}");
             for new in [["upgrade", "--finish"], ["update", "--ignore-volumes"]] {
                 lab.skep(host, &["swarm", new[0], new[1]])
-                    .expect_refusal(1, &["not every manager knows this yet", &behind]);
+                    .expect_refusal(1, &["this yet: ", &behind]);
             }
             host = next;
         }

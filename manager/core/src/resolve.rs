@@ -306,7 +306,7 @@ mod tests {
         let hint = task(world, "web.1").unwrap_err().hint;
         assert_eq!(hint, "did you mean a task of shop_web?");
         let hint = service(world, "mail").unwrap_err().hint;
-        assert_eq!(hint, "skep service ls lists what there is");
+        assert_eq!(hint, "run skep service ls to list them");
     }
 
     #[test]

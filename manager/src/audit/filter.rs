@@ -51,8 +51,9 @@ impl Filter {
 
 /// Returns whether the call was carried out, as a word.
 fn result(record: &AuditRecord) -> &'static str {
-    match record.refused.is_empty() {
-        true => "done",
-        false => "refused",
-    }
+    if record.refused.is_empty() {
+"done"
+} else {
+"refused"
+}
 }

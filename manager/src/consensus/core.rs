@@ -84,10 +84,11 @@ impl Core {
     /// Returns the newest level of the state that each member knows; 0: it has not been reached.
     pub(super) fn levels(&self) -> BTreeMap<RaftId, u32> {
         let members = self.members.borrow();
-        let level = |id: &RaftId| match *id == self.me.raft_id {
-            true => LEVEL,
-            false => self.evidence.level(*id).unwrap_or(0),
-        };
+        let level = |id: &RaftId| if *id == self.me.raft_id {
+LEVEL
+} else {
+self.evidence.level(*id).unwrap_or(0)
+};
         members.keys().map(|id| (*id, level(id))).collect()
     }
 

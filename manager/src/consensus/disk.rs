@@ -92,10 +92,11 @@ pub(crate) fn space_problem(dir: &Path) -> Option<Problem> {
         return Some(Problem::DiskReadOnly);
     }
     // Root may use the reserved blocks.
-    let blocks = match geteuid().is_root() {
-        true => stats.blocks_free(),
-        false => stats.blocks_available(),
-    };
+    let blocks = if geteuid().is_root() {
+stats.blocks_free()
+} else {
+stats.blocks_available()
+};
     let bytes = u128::from(blocks) * u128::from(stats.fragment_size());
     // Some file systems report no size, or no number of inodes.
     let is_full = (stats.blocks() > 0 && bytes < FREE_BYTES_MIN)

@@ -38,10 +38,11 @@ pub(super) async fn report(core: Arc<Core>) {
     loop {
         let assessment = core.assess();
         let is_timed = assessment.is_unsettled || assessment.leads_in.is_some();
-        let pause = match assessment.is_unsettled {
-            true => UNSETTLED_INTERVAL,
-            false => ASSESS_INTERVAL,
-        };
+        let pause = if assessment.is_unsettled {
+UNSETTLED_INTERVAL
+} else {
+ASSESS_INTERVAL
+};
         core.publish_report(assessment);
         // None of these channels closes, because `core` has their senders.
         tokio::select! {

@@ -48,13 +48,14 @@ fn must_have<'a>(
         Code::NotFound,
         format!("{owner} has no sidecar or init container named {wanted}"),
     );
-    Err(error.hint(match names.is_empty() {
-        true => "omit the name: it has only its main container".to_owned(),
-        false => format!(
+    Err(error.hint(if names.is_empty() {
+"omit the name: it has only its main container".to_owned()
+} else {
+format!(
             "it has {}; omit the name for the main container",
             names.join(", ")
-        ),
-    }))
+        )
+}))
 }
 
 #[cfg(test)]

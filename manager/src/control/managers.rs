@@ -92,7 +92,7 @@ mod tests {
 
     fn explained(voters: u64, unhealthy: &[(u64, consensus::Problem)]) -> Explanation {
         let mut explanation = Explanation {
-            notes: vec!["looked at 2 services, 3 nodes".to_owned()],
+            notes: vec!["checked 2 services, 3 nodes".to_owned()],
             ..Explanation::default()
         };
         let unhealthy = unhealthy.iter().map(|(id, why)| (*id, why.to_string()));
@@ -109,7 +109,7 @@ mod tests {
         assert_eq!(
             well.notes,
             [
-                "looked at 2 services, 3 nodes and 3 managers; quorum would survive the loss of 1 more"
+                "checked 2 services, 3 nodes and 3 managers; quorum would survive the loss of 1 more"
             ]
         );
         let short = explained(3, &[(2, Unreachable)]);

@@ -118,10 +118,11 @@ pub trait EndManager: Send + Sync + 'static {
 impl Members for Consensus {
     fn reachability(&self) -> BTreeMap<u64, Reachability> {
         let problems = self.problems();
-        let reachability = |id| match problems.contains_key(&id) {
-            true => (id, Reachability::Unreachable),
-            false => (id, Reachability::Reachable),
-        };
+        let reachability = |id| if problems.contains_key(&id) {
+(id, Reachability::Unreachable)
+} else {
+(id, Reachability::Reachable)
+};
         let members = self.members().into_iter();
         members.map(|member| reachability(member.raft_id)).collect()
     }

@@ -133,11 +133,12 @@ impl Dispatcher {
         to.send(open).await.map_err(gone)?;
         let call = forward(ReceiverStream::new(requests));
         let responses = ControlClient::new(channel).reach(call).await;
-        let responses = responses.map_err(|status| match status.details().is_empty() {
-            // The call is not retried, because the command may already have run.
-            true => unsure("the connection to the leader was lost"),
-            false => status.into(),
-        });
+        let responses = responses.map_err(|status| if status.details().is_empty() {
+// The call is not retried, because the command may already have run.
+unsure("the connection to the leader was lost")
+} else {
+status.into()
+});
         let responses = responses?.into_inner();
         let from = responses
             .map(|response| response.map_err(Error::from))

@@ -43,10 +43,11 @@ pub(super) async fn check(reign: &Reign, node_id: &str, hello: &Hello) -> Result
             reign.term, hello.term
         ))));
     }
-    let newest = match hello.term < reign.term {
-        true => reign.first_version,
-        false => world.version(),
-    };
+    let newest = if hello.term < reign.term {
+reign.first_version
+} else {
+world.version()
+};
     if hello.revision > newest {
         let message = "it has seen a newer state than the managers have";
         let marked = mark(reign, node_id, message.to_owned());

@@ -208,10 +208,11 @@ impl Round {
         // the task.
         if !self.networks.is_empty() && !self.all {
             let changes = Arc::new(self.networks);
-            let concerned: BTreeSet<String> = match changes.came_or_went.is_empty() {
-                true => reign.interests.concerned(&changes),
-                false => reign.roster.sessions().into_iter().map(|s| s.0).collect(),
-            };
+            let concerned: BTreeSet<String> = if changes.came_or_went.is_empty() {
+reign.interests.concerned(&changes)
+} else {
+reign.roster.sessions().into_iter().map(|s| s.0).collect()
+};
             // The drain begins before the hosts are notified, because one may confirm at once.
             reign.unlist(&world, self.version, &changes.leaving, &concerned);
             for node_id in concerned {

@@ -52,10 +52,11 @@ fn own(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
         let added = roots.add(certificate);
         added.map_err(|error| format!("has an invalid CA file: {error}"))?;
     }
-    match roots.is_empty() {
-        true => Err("has a CA file that contains no PEM certificate".to_owned()),
-        false => config(roots, pinned),
-    }
+    if roots.is_empty() {
+Err("has a CA file that contains no PEM certificate".to_owned())
+} else {
+config(roots, pinned)
+}
 }
 
 fn system() -> Result<Arc<ClientConfig>, String> {

@@ -183,10 +183,11 @@ impl ImagesService {
         };
         let mut peer = self.nodes.peer(&node)?;
         let found = nodes::within(LOOKUP_TIMEOUT, peer.lookup(request)).await?;
-        Ok(match is_limit(&found.registry_error) {
-            true => Answer::Limited(found.registry_error, None),
-            false => Answer::Found(found),
-        })
+        Ok(if is_limit(&found.registry_error) {
+Answer::Limited(found.registry_error, None)
+} else {
+Answer::Found(found)
+})
     }
 }
 

@@ -206,10 +206,11 @@ impl Images for ImagesService {
             .map(move |node| {
                 let (service, reference) = (service.clone(), reference.clone());
                 async move {
-                    let answer = match nodes::is_up(&node) {
-                        true => service.held(&node, &reference).await,
-                        false => Err(Error::unavailable("the node is not up")),
-                    };
+                    let answer = if nodes::is_up(&node) {
+service.held(&node, &reference).await
+} else {
+Err(Error::unavailable("the node is not up"))
+};
                     let mut images = answer.unwrap_or_else(|error| NodeImages {
                         error: error.message,
                         ..NodeImages::default()
@@ -259,22 +260,20 @@ impl Images for ImagesService {
                 .on(format!("task {task_id}"))
         })?;
         let asked = request.into_inner();
-        let image_id = match pinned.is_empty() {
-            true => {
-                let image_id = self.meaning(&name).await.unwrap_or_default();
+        let image_id = if pinned.is_empty() {
+let image_id = self.meaning(&name).await.unwrap_or_default();
                 self.grants.give(&node_id, &image_id, Instant::now());
                 image_id
-            }
-            false => pinned,
-        };
-        let sources = match image_id.is_empty() {
-            true => Vec::new(),
-            false => {
-                let lines = &self.lines;
+} else {
+pinned
+};
+        let sources = if image_id.is_empty() {
+Vec::new()
+} else {
+let lines = &self.lines;
                 let line = lines.of(&world, &node_id, &asked.task_id, Instant::now());
                 whom::to_ask(&world, &node_id, &line)
-            }
-        };
+};
         Ok(Response::new(ImageSources { image_id, sources }))
     }
 

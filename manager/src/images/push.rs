@@ -73,10 +73,11 @@ impl ImagesService {
         let origin = source(&own, false)
             .ok_or_else(|| Error::precondition("this node does not accept connections from other nodes"))?;
         let targets = self.targets(&request, &own)?;
-        let names = match is_name(&image, &request.reference) {
-            true => vec![request.reference],
-            false => Vec::new(),
-        };
+        let names = if is_name(&image, &request.reference) {
+vec![request.reference]
+} else {
+Vec::new()
+};
         let (news, waiting) = mpsc::channel(NEWS_MAX);
         let service = self.clone();
         tokio::spawn(async move {
@@ -119,14 +120,13 @@ impl ImagesService {
     /// Returns the target nodes, except this manager's own node, which has the image.
     fn targets(&self, request: &PushImageRequest, own: &Node) -> Result<Vec<Arc<Node>>> {
         let world = self.follow.world();
-        let mut targets: Vec<Arc<Node>> = match request.nodes.is_empty() {
-            true => world.nodes().filter(|n| is_up(n)).cloned().collect(),
-            false => {
-                let named = request.nodes.iter();
+        let mut targets: Vec<Arc<Node>> = if request.nodes.is_empty() {
+world.nodes().filter(|n| is_up(n)).cloned().collect()
+} else {
+let named = request.nodes.iter();
                 let named = named.map(|node| resolve::node(&world, node).cloned());
                 named.collect::<Result<_>>()?
-            }
-        };
+};
         targets.retain(|node| node.id() != own.id());
         // Ordered by id, because a node waits for an image still arriving elsewhere only if that
         // node's id is smaller, which prevents cycles.

@@ -201,10 +201,11 @@ mod tests {
     fn asked_at(world: &World, asker: &str, lines: &Lines, now: Instant) -> String {
         let line = lines.of(world, asker, &format!("on-{asker}"), now);
         let sources = to_ask(world, asker, &line);
-        let names = sources.iter().map(|s| match s.relay {
-            true => format!("{} relays", s.hostname),
-            false => s.hostname.clone(),
-        });
+        let names = sources.iter().map(|s| if s.relay {
+format!("{} relays", s.hostname)
+} else {
+s.hostname.clone()
+});
         names.collect::<Vec<_>>().join(", ")
     }
 

@@ -107,11 +107,12 @@ impl Batch {
         let (changes, is_whole) = lowered(decision.changes, self.world.level());
         // The planner need not observe its own decision.
         drop(self.step(changes));
-        match is_whole {
-            true => decision.wake_at,
-            // It decides the same again, until all managers know what it wants to note.
-            false => Some(self.at_ns.saturating_add(LOWERED_PAUSE_NS)),
-        }
+        if is_whole {
+decision.wake_at
+} else {
+// It decides the same again, until all managers know what it wants to note.
+Some(self.at_ns.saturating_add(LOWERED_PAUSE_NS))
+}
     }
 
     /// Returns the log entry and the responses that wait for its commit.

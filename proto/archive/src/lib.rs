@@ -108,10 +108,11 @@ impl<R> Bounded<R> {
                 if self.empty > 1 {
                     return Err(self.refused("a sparse file map has empty entries"));
                 }
-                match list.is_extended() {
-                    true => self.turn_to(0, Part::Holes, BLOCK_BYTES),
-                    false => self.turn_to(self.after, Part::Header, BLOCK_BYTES),
-                }
+                if list.is_extended() {
+self.turn_to(0, Part::Holes, BLOCK_BYTES)
+} else {
+self.turn_to(self.after, Part::Header, BLOCK_BYTES)
+}
             }
             Part::Rest => {}
         }
@@ -138,10 +139,11 @@ impl<R> Bounded<R> {
                 self.empty = 0;
                 self.after = data;
                 let gnu = header.as_gnu().filter(|_| kind.is_gnu_sparse());
-                match gnu.is_some_and(tar::GnuHeader::is_extended) {
-                    true => self.turn_to(0, Part::Holes, BLOCK_BYTES),
-                    false => self.turn_to(data, Part::Header, BLOCK_BYTES),
-                }
+                if gnu.is_some_and(tar::GnuHeader::is_extended) {
+self.turn_to(0, Part::Holes, BLOCK_BYTES)
+} else {
+self.turn_to(data, Part::Header, BLOCK_BYTES)
+}
                 return Ok(());
             }
         };

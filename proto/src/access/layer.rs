@@ -63,13 +63,14 @@ impl AccessLayer {
             Caller::Certified(peer, _) => peer.role == PeerRole::Manager,
             Caller::Unknown(_) => false,
         };
-        let counts = match forwards {
-            true => None,
-            false => Some(Counts {
+        let counts = if forwards {
+None
+} else {
+Some(Counts {
                 open: self.usage.begin(method, &caller, Instant::now())?,
                 room: self.unread.room(method, &caller),
-            }),
-        };
+            })
+};
         Ok((method, counts))
     }
 }

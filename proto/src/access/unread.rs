@@ -164,10 +164,11 @@ impl Room {
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {
-        match self.is_write {
-            true => self.write(service, request).await,
-            false => self.read(service, request).await,
-        }
+        if self.is_write {
+self.write(service, request).await
+} else {
+self.read(service, request).await
+}
     }
 
     async fn write<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
@@ -197,10 +198,11 @@ impl Room {
             let request = Request::from_parts(head.clone(), body);
             let answer = Whole::of(call(&mut service, request).await).await;
             let bytes = answer.bytes();
-            let budget = match bytes > self.limits.short_bytes_max {
-                true => &self.long,
-                false => &self.short,
-            };
+            let budget = if bytes > self.limits.short_bytes_max {
+&self.long
+} else {
+&self.short
+};
             let place = match waited.take() {
                 // `None` if the answer has grown by more than there is room for.
                 Some(mut place) => place.split(bytes.min(budget.bytes)),
@@ -228,15 +230,16 @@ impl Room {
 
     /// Returns the response, whose data have their places until they have gone.
     fn keep(&self, answer: Whole, place: OwnedSemaphorePermit) -> Response<Body> {
-        match answer.bytes() > self.limits.short_bytes_max {
-            true => pieces(
+        if answer.bytes() > self.limits.short_bytes_max {
+pieces(
                 answer,
                 place,
                 self.limits.short_bytes_max,
                 self.limits.pause,
-            ),
-            false => answer.held(place),
-        }
+            )
+} else {
+answer.held(place)
+}
     }
 
     fn refused(&self, code: Code, why: &str) -> Response<Body> {

@@ -78,10 +78,11 @@ impl Usage {
             Caller::Unknown(remote) => {
                 let own = Key::Source(network(remote.ip()), method.path);
                 let is_full = calls.all.len() >= SOURCES_MAX && !calls.all.contains_key(&own);
-                match is_full {
-                    true => Key::Source(IpAddr::V6(Ipv6Addr::UNSPECIFIED), method.path),
-                    false => own,
-                }
+                if is_full {
+Key::Source(IpAddr::V6(Ipv6Addr::UNSPECIFIED), method.path)
+} else {
+own
+}
             }
             Caller::Local => Key::Name(String::new(), method.path),
         };

@@ -25,10 +25,11 @@ pub fn prepare(text: &str) -> Result<Cow<'_, str>, Fault> {
         spelled.push_str(before);
         done = range.end;
         let inner = text.get(range.clone()).unwrap_or_default();
-        let characters = match before.ends_with('`') {
-            true => Some(inner.replace('\\', "\\\\")),
-            false => spell(inner),
-        };
+        let characters = if before.ends_with('`') {
+Some(inner.replace('\\', "\\\\"))
+} else {
+spell(inner)
+};
         spelled.push_str(&characters.ok_or_else(|| {
             let message = "invalid numeric escape; use the character itself";
             wrong(range.start, message)

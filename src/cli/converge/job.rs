@@ -199,10 +199,11 @@ impl Row {
     fn text(&self, with_bar: bool) -> String {
         let word = self.state.word();
         if !self.reason.is_empty() {
-            return match self.node.is_empty() {
-                true => format!("{word}: {}", self.reason),
-                false => format!("{word} on {}: {}", self.node, self.reason),
-            };
+            return if self.node.is_empty() {
+format!("{word}: {}", self.reason)
+} else {
+format!("{word} on {}: {}", self.node, self.reason)
+};
         }
         if with_bar {
             format!("{word:<9} {}", bar(super::view::step(self.state), STEPS))

@@ -117,10 +117,11 @@ pub async fn converge(ui: &mut Ui, client: &Client, id: &str, waiting: &Waiting)
         if waiting.goal == Goal::Stop {
             warnings = stop::wait(&mut progress, client, id, waiting.patience()).await?;
         }
-        match warnings.is_empty() {
-            true => follow(&mut progress, client, id, waiting).await,
-            false => Ok(()),
-        }
+        if warnings.is_empty() {
+follow(&mut progress, client, id, waiting).await
+} else {
+Ok(())
+}
     };
     let result = tokio::select! {
         result = followed => result,
@@ -374,10 +375,11 @@ impl Wait {
                 return Some(Ok(()));
             }
             // In a log, shows the whole period once instead of a line per second.
-            let left = match progress.is_live() {
-                true => (monitor - stable).as_secs() + 1,
-                false => monitor.as_secs().max(1),
-            };
+            let left = if progress.is_live() {
+(monitor - stable).as_secs() + 1
+} else {
+monitor.as_secs().max(1)
+};
             progress.footer(&format!(
                 "verify: Waiting {left} seconds to verify that tasks are stable..."
             ));

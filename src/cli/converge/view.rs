@@ -268,10 +268,11 @@ impl Slot {
 
     fn text(&self, with_bar: bool) -> String {
         if !self.reason.is_empty() {
-            return match self.state <= TaskState::Pending || self.node.is_empty() {
-                true => format!("{}: {}", self.state.word(), self.reason),
-                false => format!("{} on {}: {}", self.state.word(), self.node, self.reason),
-            };
+            return if self.state <= TaskState::Pending || self.node.is_empty() {
+format!("{}: {}", self.state.word(), self.reason)
+} else {
+format!("{} on {}: {}", self.state.word(), self.node, self.reason)
+};
         }
         let word = self.state.word();
         let mut text = if with_bar {

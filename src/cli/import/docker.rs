@@ -68,10 +68,11 @@ pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> Com
         ui.error(error);
     }
     secrets(ui, &plan);
-    match failed || !plan.refused.is_empty() {
-        true => Err(CommandError::said(Exit::Failed)),
-        false => Ok(()),
-    }
+    if failed || !plan.refused.is_empty() {
+Err(CommandError::said(Exit::Failed))
+} else {
+Ok(())
+}
 }
 
 pub(super) async fn here(client: &Client) -> Result<ExistingNames> {

@@ -30,10 +30,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut hosts = client.check_networks().await?;
     hosts.sort_by(|a, b| natural(&a.hostname, &b.hostname));
     ui.data(&render(&hosts, args.format.as_deref())?)?;
-    match hosts.iter().all(|host| state(host) == READY) {
-        true => Ok(()),
-        false => Err(CommandError::said(Exit::Failed)),
-    }
+    if hosts.iter().all(|host| state(host) == READY) {
+Ok(())
+} else {
+Err(CommandError::said(Exit::Failed))
+}
 }
 
 const READY: &str = "ready";

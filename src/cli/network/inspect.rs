@@ -37,10 +37,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let shapes = |networks: Vec<_>| {
         let shown = networks.iter().map(|found| {
             let shown = network::Network::from(found).with_containers(found, nodes);
-            match args.verbose {
-                true => shown.with_members(services, tasks, nodes),
-                false => shown,
-            }
+            if args.verbose {
+shown.with_members(services, tasks, nodes)
+} else {
+shown
+}
         });
         shown.collect::<Vec<_>>()
     };

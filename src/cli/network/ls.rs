@@ -47,10 +47,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut networks = client.networks(args.filter).await?;
     networks.sort_by(|a, b| natural(a.name(), b.name()));
-    let id = |network: &Network| match args.no_trunc {
-        true => network.id().to_owned(),
-        false => short_id(network.id()),
-    };
+    let id = |network: &Network| if args.no_trunc {
+network.id().to_owned()
+} else {
+short_id(network.id())
+};
     if args.quiet {
         for network in &networks {
             ui.line(&id(network))?;

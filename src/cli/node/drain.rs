@@ -114,10 +114,11 @@ fn given_up(
     ))
     .hint("the drain continues in the background; skep explain SERVICE shows what a task is waiting \
          for");
-    let exit = match stuck {
-        true => Exit::NotPlaced,
-        false => Exit::NotConverged,
-    };
+    let exit = if stuck {
+Exit::NotPlaced
+} else {
+Exit::NotConverged
+};
     CommandError::new(exit, error)
 }
 
@@ -144,10 +145,11 @@ pub async fn left_if_drained(
     node: &Node,
     names: &Names,
 ) -> Result<Vec<RemainingTask>> {
-    match is_drained(node) {
-        true => left(client, node, names, &client.volume_records().await?).await,
-        false => Ok(Vec::new()),
-    }
+    if is_drained(node) {
+left(client, node, names, &client.volume_records().await?).await
+} else {
+Ok(Vec::new())
+}
 }
 
 pub fn is_drained(node: &Node) -> bool {

@@ -35,10 +35,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             Ok(nodes) => (nodes, Ok(())),
             Err((nodes, error)) => (nodes, Err(error)),
         };
-        let names = match nodes.iter().any(drain::is_drained) {
-            true => Names::fetch(&client).await?,
-            false => Names::default(),
-        };
+        let names = if nodes.iter().any(drain::is_drained) {
+Names::fetch(&client).await?
+} else {
+Names::default()
+};
         let mut texts = Vec::new();
         for node in &nodes {
             let left = drain::left_if_drained(&client, node, &names).await?;

@@ -88,10 +88,11 @@ async fn run_docker(engine: &str, image: &str, build: &Build) -> Result<()> {
         .env_remove("DOCKER_TLS_VERIFY")
         .env_remove("DOCKER_TLS")
         .args(build.words(image))
-        .stdin(match build.inline.is_empty() {
-            true => Stdio::null(),
-            false => Stdio::piped(),
-        })
+        .stdin(if build.inline.is_empty() {
+Stdio::null()
+} else {
+Stdio::piped()
+})
         .stdout(std::io::stderr())
         .kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| {
@@ -103,8 +104,9 @@ async fn run_docker(engine: &str, image: &str, build: &Build) -> Result<()> {
         written.map_err(|error| failed(format!("cannot send the Dockerfile to docker: {error}")))?;
     }
     let status = child.wait().await.map_err(|e| failed(e.to_string()))?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(failed(format!("docker build failed with {status}"))),
-    }
+    if status.success() {
+Ok(())
+} else {
+Err(failed(format!("docker build failed with {status}")))
+}
 }

@@ -38,10 +38,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let is_attached = task.is_some_and(|task| !task.networks.is_empty());
         is_attached || !service.virtual_addresses.is_empty()
     };
-    let networks = match services.iter().any(is_on_any) {
-        true => json::NetworkIndex::new(client.networks(Vec::new()).await?),
-        false => json::NetworkIndex::default(),
-    };
+    let networks = if services.iter().any(is_on_any) {
+json::NetworkIndex::new(client.networks(Vec::new()).await?)
+} else {
+json::NetworkIndex::default()
+};
     let format = args.format.format.as_deref().map(str::trim);
     if args.pretty || format == Some("pretty") {
         let (services, result) = match found {

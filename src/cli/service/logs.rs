@@ -130,10 +130,11 @@ pub(in crate::cli) async fn print(
                 Some(Item::Source(source)) => screen.know(source),
                 Some(Item::Gap(gap)) => {
                     gaps = true;
-                    let node = match gap.hostname.is_empty() {
-                        true => &gap.node_id,
-                        false => &gap.hostname,
-                    };
+                    let node = if gap.hostname.is_empty() {
+&gap.node_id
+} else {
+&gap.hostname
+};
                     ui.warning(&format!("logs from node {node} are missing: {}", gap.reason));
                 }
                 None => {}
@@ -196,10 +197,11 @@ impl Screen {
 
     /// Remembers a source's prefix, such as `web.1.qs3ux2qz9lzy@alpha`.
     fn know(&mut self, source: LogSource) {
-        let service = match self.resolve {
-            true => &source.service_name,
-            false => &source.service_id,
-        };
+        let service = if self.resolve {
+&source.service_name
+} else {
+&source.service_id
+};
         let slot = match source.slot {
             0 => source.node_id.clone(),
             slot => slot.to_string(),
@@ -207,17 +209,19 @@ impl Screen {
         let (task_id, container) = companions::split(&source.task_id);
         let mut name = format!("{service}.{slot}");
         if self.task_ids {
-            let id = match self.trunc {
-                true => short_id(task_id),
-                false => task_id.to_owned(),
-            };
+            let id = if self.trunc {
+short_id(task_id)
+} else {
+task_id.to_owned()
+};
             name = format!("{name}.{id}");
         }
         name = companions::reference(&name, container);
-        let node = match self.resolve && !source.hostname.is_empty() {
-            true => &source.hostname,
-            false => &source.node_id,
-        };
+        let node = if self.resolve && !source.hostname.is_empty() {
+&source.hostname
+} else {
+&source.node_id
+};
         name = format!("{name}@{node}");
         self.width = self.width.max(name.chars().count());
         self.sources.insert(source.task_id, name);

@@ -199,10 +199,11 @@ fn replicas(service: &Service, count: Count, next_from_ns: Option<i64>) -> Strin
         text.push_str(" (stopped)");
     } else if wanted == 0 && may_be_idle(service) {
         let has_failed = service.sleep.iter().any(|sleep| !sleep.failure.is_empty());
-        text.push_str(match has_failed {
-            true => " (idle, last start failed)",
-            false => " (idle)",
-        });
+        text.push_str(if has_failed {
+" (idle, last start failed)"
+} else {
+" (idle)"
+});
     } else if max > 0 && !service.is_global() {
         text.push_str(&format!(" (max {max} per node)"));
     }

@@ -97,10 +97,11 @@ pub async fn ask(client: &Client, verb: Verb) -> Result<PlanResponse, CommandErr
 /// Prints the result of a dry run as text, as JSON or by a template.
 pub fn say(ui: &mut Ui, how: &DryRun, plan: &PlanResponse) -> Result<Outcome, CommandError> {
     ui.service_warnings(name(plan), &plan.warnings);
-    match how.is_for_machines() {
-        false => ui.data(&text(plan))?,
-        true => inspect::print(ui, how.plan_format.as_deref(), &[Shape::from(plan)])?,
-    }
+    if how.is_for_machines() {
+inspect::print(ui, how.plan_format.as_deref(), &[Shape::from(plan)])?
+} else {
+ui.data(&text(plan))?
+}
     Ok(Outcome::of(plan))
 }
 

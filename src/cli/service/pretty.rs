@@ -148,10 +148,11 @@ fn rollout(text: &mut String, title: &str, order: &str, config: Option<&UpdateCo
         Some(ns) => writeln!(text, " Progress deadline: {}", human::exact(ns))?,
     }
     if config.canary > 0 {
-        let how = match config.auto_promote {
-            true => ", promoted by themselves",
-            false => "",
-        };
+        let how = if config.auto_promote {
+", promoted by themselves"
+} else {
+""
+};
         writeln!(text, " Canaries:      {}{how}", config.canary)?;
     }
     Ok(())

@@ -40,10 +40,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             service: service.clone(),
             max_moves: args.max_moves,
         });
-        let said = match args.dry_run {
-            true => client.plan(verb).await.map(|plan| lines(&service, &plan)),
-            false => client.write(verb).await.map(|done| done.warnings),
-        };
+        let said = if args.dry_run {
+client.plan(verb).await.map(|plan| lines(&service, &plan))
+} else {
+client.write(verb).await.map(|done| done.warnings)
+};
         for line in each.went(ui, said).into_iter().flatten() {
             ui.line(&line)?;
         }

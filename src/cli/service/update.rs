@@ -192,10 +192,11 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
     let response = client.write(verb).await?;
     ui.line(&args.service)?;
     ui.service_warnings(service.name(), &response.warnings);
-    let waiting = match args.rollback {
-        true => args.waiting.for_rollback(),
-        false => args.waiting,
-    };
+    let waiting = if args.rollback {
+args.waiting.for_rollback()
+} else {
+args.waiting
+};
     converge(ui, &client, service.id(), &waiting).await
 }
 

@@ -59,10 +59,11 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let refused = |error: Error| match args.dry_run.dry_run {
-        true => CommandError::new(Exit::NotPlanned, error),
-        false => error.into(),
-    };
+    let refused = |error: Error| if args.dry_run.dry_run {
+CommandError::new(Exit::NotPlanned, error)
+} else {
+error.into()
+};
     let mut stack = args.source.stack(ui, args.stack.clone()).map_err(refused)?;
     if args.with_registry_auth {
         for service in &mut stack.services {
@@ -314,10 +315,11 @@ async fn prune(ui: &mut Ui, client: &Client, stack: &Stack, present: &Present) -
             failed = true;
         }
     }
-    match failed {
-        true => Err(CommandError::said(Exit::Failed)),
-        false => Ok(()),
-    }
+    if failed {
+Err(CommandError::said(Exit::Failed))
+} else {
+Ok(())
+}
 }
 
 /// Updates other services that use changed secrets or configs, as `secret update` does.

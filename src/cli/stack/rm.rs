@@ -80,10 +80,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             }
         }
     }
-    match failed {
-        true => Err(CommandError::said(Exit::Failed)),
-        false => Ok(()),
-    }
+    if failed {
+Err(CommandError::said(Exit::Failed))
+} else {
+Ok(())
+}
 }
 
 /// Whether the object existed and was removed. Reports other failures.

@@ -62,10 +62,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     })?;
     let client = session.client().await?;
     let labels: BTreeMap<String, String> = args.label.into_iter().collect();
-    let token = match labels.is_empty() {
-        true => plain(&client, role, args.rotate).await?,
-        false => labelled(&client, role, labels, args.rotate).await?,
-    };
+    let token = if labels.is_empty() {
+plain(&client, role, args.rotate).await?
+} else {
+labelled(&client, role, labels, args.rotate).await?
+};
     if args.quiet {
         ui.line(&token)?;
         return Ok(());

@@ -222,7 +222,7 @@ mod tests {
     fn a_key_that_is_none_is_refused() {
         let line = ["update", "--backup-recipient", "age1x"];
         let error = Line::try_parse_from(line).unwrap_err().to_string();
-        assert!(error.contains("no public key"), "{error}");
+        assert!(error.contains("invalid age public key"), "{error}");
     }
 
     #[test]

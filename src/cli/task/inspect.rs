@@ -25,10 +25,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             let task = client.task(&reference).await?;
             // The task's template is stored in its service, and removed with it.
             let service = client.service(&task.service_id).await.ok();
-            let networks = match task.addresses.is_empty() {
-                true => json::NetworkIndex::default(),
-                false => json::NetworkIndex::new(client.networks(Vec::new()).await?),
-            };
+            let networks = if task.addresses.is_empty() {
+json::NetworkIndex::default()
+} else {
+json::NetworkIndex::new(client.networks(Vec::new()).await?)
+};
             Ok(json::Task::new(&task, service.as_ref(), &networks))
         }
     })

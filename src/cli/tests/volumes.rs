@@ -93,7 +93,7 @@ async fn a_backup_needs_a_volume_and_a_restore_a_backup() {
     std::fs::write(&file, "something else").unwrap();
     let said = host.skep(&format!("volume restore db-1 {file}")).await;
     assert!(
-        said.err.contains("x.backup is no backup of a volume"),
+        said.err.contains("x.backup is not a backup of a volume"),
         "{}",
         said.err
     );

@@ -84,10 +84,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     // Opens the file first, so that nobody enters a passphrase in vain.
     let output = Output::create(&args.file)?;
-    let output = match args.no_encryption {
-        true => Writer::Plain(output),
-        false => Writer::Sealed(Box::new(args.close.lock().await?.seal(output)?)),
-    };
+    let output = if args.no_encryption {
+Writer::Plain(output)
+} else {
+Writer::Sealed(Box::new(args.close.lock().await?.seal(output)?))
+};
     let at_ns = ui.now_ns();
     let mut care = Care::new(&client, args.care.into(), Some(held.clone()));
     let written = tokio::select! {

@@ -40,10 +40,11 @@ pub struct Args {
 }
 
 const fn column(shown: bool, field: &'static str, header: &'static str) -> Column {
-    match shown {
-        true => Column::shown(field, header),
-        false => Column::extra(field, header),
-    }
+    if shown {
+Column::shown(field, header)
+} else {
+Column::extra(field, header)
+}
 }
 
 /// Returns the columns. The default table has sizes, and the swarm's records, only if there are any.

@@ -162,12 +162,13 @@ async fn restore(
         written = write(client, &target, &mut care, content, ui, args.quiet) => written,
         _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
     };
-    written.map_err(|error| match error.hint.is_empty() {
-        true => error.hint(format!(
+    written.map_err(|error| if error.hint.is_empty() {
+error.hint(format!(
             "volume {name} was not recovered; you can run the command again"
-        )),
-        false => error,
-    })?;
+        ))
+} else {
+error
+})?;
     Ok(target.node_id)
 }
 

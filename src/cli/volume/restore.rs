@@ -79,10 +79,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         adopt(ui, &client, &target).await;
     }
     let ended = care.end(to_stderr(ui)).await;
-    let bytes = written.map_err(|error| match error.hint.is_empty() {
-        true => error.hint(format!("volume {} is unchanged", target.name)),
-        false => error,
-    })?;
+    let bytes = written.map_err(|error| if error.hint.is_empty() {
+error.hint(format!("volume {} is unchanged", target.name))
+} else {
+error
+})?;
     ended?;
     if !args.quiet {
         ui.status(&format!(

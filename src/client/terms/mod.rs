@@ -57,10 +57,11 @@ impl Terms {
             path::replace(text, |other| {
                 let found = self.term(service, other)?;
                 // Another entry of the same list.
-                Some(match found == term && other != field.as_slice() {
-                    true => format!("another entry of {found}"),
-                    false => found,
-                })
+                Some(if found == term && other != field.as_slice() {
+format!("another entry of {found}")
+} else {
+found
+})
             })
         };
         Some(Error {
@@ -75,10 +76,11 @@ impl Terms {
     pub fn warning(&self, service: &str, warning: &str) -> String {
         let text = path::replace(warning, |path| self.term(service, path));
         let mentions = ["service", "of"].map(|word| format!("{word} {service} "));
-        match service.is_empty() || mentions.iter().any(|mention| text.contains(mention)) {
-            true => text,
-            false => format!("service {service}: {text}"),
-        }
+        if service.is_empty() || mentions.iter().any(|mention| text.contains(mention)) {
+text
+} else {
+format!("service {service}: {text}")
+}
     }
 
     fn term(&self, service: &str, path: &[Segment<'_>]) -> Option<String> {
@@ -136,10 +138,11 @@ fn rows(path: &[Segment<'_>]) -> Option<Vec<&'static Row>> {
 /// Returns those of the alternatives that were `typed`, or else the first.
 fn choose(alternatives: &str, typed: impl Fn(&str) -> Option<String>) -> String {
     let found: Vec<String> = alternatives.split(',').filter_map(typed).collect();
-    match found.is_empty() {
-        true => alternatives.split(',').take(1).collect(),
-        false => found.join(" or "),
-    }
+    if found.is_empty() {
+alternatives.split(',').take(1).collect()
+} else {
+found.join(" or ")
+}
 }
 
 /// Returns a term such as `--mount source` with its flag as it was typed.

@@ -22,10 +22,11 @@ fn subscript_len(text: &str) -> usize {
     let Some(inner) = text.strip_prefix('[') else {
         return 0;
     };
-    let len = match inner.starts_with('"') {
-        true => quoted_len(inner),
-        false => inner.bytes().take_while(u8::is_ascii_digit).count(),
-    };
+    let len = if inner.starts_with('"') {
+quoted_len(inner)
+} else {
+inner.bytes().take_while(u8::is_ascii_digit).count()
+};
     match inner.as_bytes().get(len) {
         Some(b']') => len + 2,
         _ => 0,

@@ -41,10 +41,11 @@ fn parse(text: &str) -> BTreeMap<String, Row> {
         let or = |cell: &str, other: &str| if cell.is_empty() { other } else { cell }.to_owned();
         let row = Row {
             flags: or(flags, &parent.flags),
-            keys: match keys.starts_with('.') {
-                true => format!("{}{keys}", parent.keys),
-                false => or(keys, &parent.keys),
-            },
+            keys: if keys.starts_with('.') {
+format!("{}{keys}", parent.keys)
+} else {
+or(keys, &parent.keys)
+},
             docker: or(docker, &pascal_case(name.trim_end_matches("_ns"))),
             kube: or(kube, &parent.kube),
         };

@@ -69,10 +69,11 @@ impl Build {
         }
         for (name, pairs) in [("build-arg", &self.args), ("label", &self.labels)] {
             for (key, value) in pairs {
-                match value.is_empty() && name == "build-arg" {
-                    true => flag(name, key),
-                    false => flag(name, &format!("{key}={value}")),
-                }
+                if value.is_empty() && name == "build-arg" {
+flag(name, key)
+} else {
+flag(name, &format!("{key}={value}"))
+}
             }
         }
         for (name, is_set) in [("no-cache", self.no_cache), ("pull", self.pull)] {

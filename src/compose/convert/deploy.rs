@@ -17,13 +17,8 @@ pub fn apply(spec: &mut ServiceSpec, view: &View<'_>) -> Result<bool> {
     let deploy = view.get("deploy");
     let mode = deploy.get("mode");
     let word = mode.word().unwrap_or("replicated");
-<<<<<<< HEAD:src/compose/convert/deploy.rs
-    if !MODES.contains(&word) {
-        return Err(mode.wrong(format!("{word:?} is none of {}", MODES.join(", "))));
-=======
     if !MODES.contains(&word) {
         return Err(mode.wrong(format!("{word:?} is not one of {}", MODES.join(", "))));
->>>>>>> words:src/stack/convert/deploy.rs
     }
     let (replicas, scale) = (deploy.get("replicas"), view.get("scale"));
     let count = match replicas.number::<u64>()? {

@@ -44,10 +44,11 @@ pub fn made(
         .filter(|key| view.get(key).is_there())
         .collect();
     let [source] = given.as_slice() else {
-        let error = match given.is_empty() {
-            true => view.wrong("has no content"),
-            false => view.wrong(format!("cannot have {} together", given.join(" and "))),
-        };
+        let error = if given.is_empty() {
+view.wrong("has no content")
+} else {
+view.wrong(format!("cannot have {} together", given.join(" and ")))
+};
         return Err(error.hint("set exactly one of file, content or environment, or external: true"));
     };
     let from = view.get(source);

@@ -215,10 +215,11 @@ impl Project<'_> {
         skep::apply(
             &mut spec,
             &view.get("x-skep"),
-            &|name| match self.services.get(name).is_there() {
-                true => format!("{}_{name}", self.name),
-                false => name.to_owned(),
-            },
+            &|name| if self.services.get(name).is_there() {
+format!("{}_{name}", self.name)
+} else {
+name.to_owned()
+},
         )?;
         Ok(DesiredService {
             spec,

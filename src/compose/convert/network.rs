@@ -48,10 +48,11 @@ impl Networks {
     /// Returns the keys of a service's networks, each with its attachment options.
     fn keys<'a>(service: &View<'a>) -> Vec<(&'a str, View<'a>)> {
         let said: Vec<_> = service.get("networks").entries().collect();
-        match said.is_empty() {
-            true => vec![(DEFAULT, View::of(None, ""))],
-            false => said,
-        }
+        if said.is_empty() {
+vec![(DEFAULT, View::of(None, ""))]
+} else {
+said
+}
     }
 
     /// Returns the network attachments of a service's tasks. On each network they have the

@@ -67,13 +67,14 @@ pub fn order(services: &View<'_>, owners: &BTreeMap<String, String>) -> Result<V
                 "dependency cycle among services {}",
                 names.join(", ")
             ));
-            return Err(match owners.values().any(|owner| waits.contains_key(&**owner)) {
-                true => error.hint(
+            return Err(if owners.values().any(|owner| waits.contains_key(&**owner)) {
+error.hint(
                     "a service also inherits the dependencies of containers that join it with \
                      network_mode: service:NAME",
-                ),
-                false => error,
-            });
+                )
+} else {
+error
+});
         }
         for name in ready {
             waits.remove(name);

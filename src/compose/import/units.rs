@@ -111,10 +111,11 @@ pub fn free_name<T>(taken: &BTreeMap<String, T>, text: &str) -> String {
     }
     while free - last > 1 {
         let middle = last + (free - last) / 2;
-        match is_taken(middle) {
-            true => last = middle,
-            false => free = middle,
-        }
+        if is_taken(middle) {
+last = middle;
+} else {
+free = middle;
+}
     }
     numbered(free)
 }

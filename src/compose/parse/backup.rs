@@ -39,10 +39,11 @@ pub fn volume_backup(text: &str) -> Parsed<VolumeBackup> {
             }
         }
     }
-    match backup.volume.is_empty() || !has_schedule {
-        true => Err(EXAMPLE.to_owned()),
-        false => Ok(backup),
-    }
+    if backup.volume.is_empty() || !has_schedule {
+Err(EXAMPLE.to_owned())
+} else {
+Ok(backup)
+}
 }
 
 #[cfg(test)]

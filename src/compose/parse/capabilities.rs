@@ -62,10 +62,11 @@ fn set(names: &[String]) -> BTreeSet<String> {
 
 /// Reduces a set with `ALL` to `ALL` alone, which includes the others.
 fn whole(names: BTreeSet<String>) -> BTreeSet<String> {
-    match names.contains(ALL) {
-        true => BTreeSet::from([ALL.to_owned()]),
-        false => names,
-    }
+    if names.contains(ALL) {
+BTreeSet::from([ALL.to_owned()])
+} else {
+names
+}
 }
 
 fn list(names: BTreeSet<String>) -> Vec<String> {

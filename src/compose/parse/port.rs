@@ -101,10 +101,11 @@ fn address(text: &str) -> Parsed<String> {
     let ip: std::net::IpAddr = text
         .parse()
         .map_err(|_| format!("{text:?} is not an IP address; {EXAMPLE}"))?;
-    Ok(match ip.is_unspecified() {
-        true => String::new(),
-        false => ip.to_string(),
-    })
+    Ok(if ip.is_unspecified() {
+String::new()
+} else {
+ip.to_string()
+})
 }
 
 fn range(text: &str) -> Parsed<(u32, u32)> {

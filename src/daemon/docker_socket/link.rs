@@ -115,12 +115,13 @@ impl Link {
 
     /// Records whether the daemon is to keep the link in place, also after a reboot.
     pub fn set_wanted(&self, is_wanted: bool) -> Result<()> {
-        match is_wanted {
-            true => fs::File::create(&self.marker)
+        if is_wanted {
+fs::File::create(&self.marker)
                 .and_then(|file| file.sync_all())
-                .map_err(|error| failed(&self.marker, &error)),
-            false => remove(&self.marker),
-        }
+                .map_err(|error| failed(&self.marker, &error))
+} else {
+remove(&self.marker)
+}
     }
 
     /// Fails unless the link would replace the engine's socket, or nothing that is in use.

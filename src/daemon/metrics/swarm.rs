@@ -63,10 +63,11 @@ impl Tally {
             }
         }
         if !service.is_global() && !service.is_job() {
-            tally.wanted = match service.is_stopped() {
-                true => 0,
-                false => service.replicas(),
-            };
+            tally.wanted = if service.is_stopped() {
+0
+} else {
+service.replicas()
+};
         }
         tally
     }

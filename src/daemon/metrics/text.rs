@@ -20,10 +20,11 @@ pub enum Format {
 impl Format {
     /// Returns the format that a request's `Accept` header asks for.
     pub fn accepted(accept: &str) -> Self {
-        match accept.contains("application/openmetrics-text") {
-            true => Self::OpenMetrics,
-            false => Self::Prometheus,
-        }
+        if accept.contains("application/openmetrics-text") {
+Self::OpenMetrics
+} else {
+Self::Prometheus
+}
     }
 
     /// Returns the format's media type.

@@ -203,10 +203,11 @@ pub fn plan(there: &DockerObjects, here: &ExistingNames) -> Plan {
         }
     }
     for secret in &there.secrets {
-        match here.secrets.contains(&name(secret).to_lowercase()) {
-            true => plan.present.push(format!("secret {}", name(secret))),
-            false => plan.secrets.push(missing(secret, &there.services)),
-        }
+        if here.secrets.contains(&name(secret).to_lowercase()) {
+plan.present.push(format!("secret {}", name(secret)))
+} else {
+plan.secrets.push(missing(secret, &there.services))
+}
     }
     plan
 }
@@ -397,10 +398,11 @@ fn missing(secret: &Value, services: &[Value]) -> Secret {
     let create = format!("skep secret create {labels}{}", quoted(own));
     match holder {
         Some((service, target)) => {
-            let path = match target.starts_with('/') {
-                true => target.to_owned(),
-                false => format!("/run/secrets/{target}"),
-            };
+            let path = if target.starts_with('/') {
+target.to_owned()
+} else {
+format!("/run/secrets/{target}")
+};
             let container = format!(
                 "$(docker ps -q -f label=com.docker.swarm.service.name={service} | head -n 1)"
             );
@@ -421,8 +423,9 @@ fn missing(secret: &Value, services: &[Value]) -> Secret {
 /// Quotes a word for a POSIX shell, if necessary.
 fn quoted(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:@,".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', "'\\''")),
-    }
+    if !text.is_empty() && text.chars().all(is_plain) {
+text.to_owned()
+} else {
+format!("'{}'", text.replace('\'', "'\\''"))
+}
 }

@@ -237,10 +237,11 @@ impl ContainerSpec {
         let mounts = self.mounts.into_iter().map(|m| m.over(&base.mounts));
         let configs = self.configs.into_iter().map(TryInto::try_into);
         Ok(v1::ContainerSpec {
-            image_id: match self.image == base.image {
-                true => base.image_id.clone(),
-                false => String::new(),
-            },
+            image_id: if self.image == base.image {
+base.image_id.clone()
+} else {
+String::new()
+},
             image: self.image,
             labels: self.labels,
             command: self.command,

@@ -55,10 +55,11 @@ impl Form {
         Self {
             no_endpoint: spec.endpoint_spec.is_none(),
             legacy_networks: task.networks.is_empty() && !spec.networks.is_empty(),
-            ignored_networks: match task.networks.is_empty() {
-                true => Vec::new(),
-                false => spec.networks.clone(),
-            },
+            ignored_networks: if task.networks.is_empty() {
+Vec::new()
+} else {
+spec.networks.clone()
+},
             zero_window: (task.restart_policy.as_ref()).is_some_and(|p| p.window == Some(0)),
             generic,
             empty_options: empty_options.collect(),

@@ -81,10 +81,11 @@ struct Move {
 
 /// Returns the word for the state of a copy.
 pub fn copy_word(copy: &v1::VolumeCopy) -> &'static str {
-    match copy.missing {
-        true => "missing",
-        false => copy.state().word(),
-    }
+    if copy.missing {
+"missing"
+} else {
+copy.state().word()
+}
 }
 
 /// Returns the word for the state of a volume's service; empty if it has none.

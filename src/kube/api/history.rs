@@ -195,10 +195,11 @@ pub(super) fn number(now: &Workload<'_>) -> u64 {
     let before = before(now.service).map_or(0, |before| {
         let before = Workload::of(&before).record;
         let template = |object| essence(template_of(object));
-        match template(&before.object) == template(&now.record.object) {
-            true => before.history.latest_earlier(),
-            false => before.history.number.max(1),
-        }
+        if template(&before.object) == template(&now.record.object) {
+before.history.latest_earlier()
+} else {
+before.history.number.max(1)
+}
     });
     // A template that came back by a rollback is the newest again.
     match own.latest_earlier().max(before) {

@@ -156,10 +156,11 @@ impl Selected {
         };
         view::each(self.kind.kind, state, wanted, &mut |object| {
             let labels = object.pointer("/metadata/labels");
-            match self.labels.fit(labels) && self.fields.fit(&object) {
-                true => take(object),
-                false => ControlFlow::Continue(()),
-            }
+            if self.labels.fit(labels) && self.fields.fit(&object) {
+take(object)
+} else {
+ControlFlow::Continue(())
+}
         });
     }
 
@@ -188,18 +189,20 @@ impl Selected {
     /// Returns the body of a page of the list, as a table if the client wants one.
     fn written(&self, call: &Call, state: &State, page: &Page) -> Vec<u8> {
         let include = Include::of(call.get("includeObject"));
-        let mut list = match call.wants_table() {
-            true => List::of_rows(self.kind, state.version, include, now()),
-            false => List::of_objects(self.kind, state.version),
-        };
+        let mut list = if call.wants_table() {
+List::of_rows(self.kind, state.version, include, now())
+} else {
+List::of_objects(self.kind, state.version)
+};
         let is_reduced = call.wants_table()
             && include != Include::Object
             // Conditions may be on any field.
             && self.fields == Fields::default();
-        let detail = match is_reduced {
-            true => Detail::Row,
-            false => Detail::Whole,
-        };
+        let detail = if is_reduced {
+Detail::Row
+} else {
+Detail::Whole
+};
         let (mut left, mut last) = (page.limit, (String::new(), String::new()));
         let mut rest = None;
         let after = page.after.as_ref();

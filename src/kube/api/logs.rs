@@ -29,15 +29,16 @@ pub(super) async fn of_pod(router: &Router, call: &Call, place: &ResourcePath) -
     let found = view::pod_named(&state, &place.space, &place.name);
     let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
     let wanted = call.get("container");
-    let task = match call.flag("previous") {
-        false => task,
-        true => previous(workload.tasks(&state), task).ok_or_else(|| {
+    let task = if call.flag("previous") {
+previous(workload.tasks(&state), task).ok_or_else(|| {
             Failure::bad(format!(
                 "previous terminated container {wanted:?} in pod {:?} not found",
                 place.name
             ))
-        })?,
-    };
+        })?
+} else {
+task
+};
     let reference = view::container_of(&workload, task, wanted).ok_or_else(|| {
         Failure::bad(format!(
             "container {wanted} is not valid for pod {}",

@@ -88,10 +88,11 @@ fn place(group: &str, version: &str, parts: &[&str]) -> Option<ResourcePath> {
     let kind = kinds::find(group, version, plural)?;
     let has_part = part.is_empty() || kind.parts.iter().any(|p| p.name == part);
     // An object of a kind with namespaces is found in one only.
-    let is_sound = match kind.is_namespaced {
-        true => !space.is_empty() || name.is_empty(),
-        false => space.is_empty(),
-    };
+    let is_sound = if kind.is_namespaced {
+!space.is_empty() || name.is_empty()
+} else {
+space.is_empty()
+};
     (has_part && is_sound).then(|| ResourcePath {
         kind,
         space: space.to_owned(),

@@ -196,12 +196,13 @@ impl Call {
     /// deep, because what is stored of it could not be read again.
     pub fn object(&self) -> Result<Value, Failure> {
         let object = self.parsed()?;
-        match is_within(&object, DEPTH_MAX) {
-            true => Ok(object),
-            false => Err(Failure::bad(format!(
+        if is_within(&object, DEPTH_MAX) {
+Ok(object)
+} else {
+Err(Failure::bad(format!(
                 "the request body is nested deeper than {DEPTH_MAX} levels"
-            ))),
-        }
+            )))
+}
     }
 
     fn parsed(&self) -> Result<Value, Failure> {

@@ -181,10 +181,11 @@ impl Router {
         let found = view::find(kind, &state, space, &place.name);
         let mut object = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
         ports::fill(self, call, &mut object).await;
-        let object = match call.wants_table() {
-            true => list::tabled(call, kind, &[object], true),
-            false => object,
-        };
+        let object = if call.wants_table() {
+list::tabled(call, kind, &[object], true)
+} else {
+object
+};
         Ok(answered(200, &object))
     }
 }

@@ -34,10 +34,11 @@ struct Outlet {
 
 impl Outlet {
     async fn send(&self, frames: &[u8]) -> Result<()> {
-        match self.is_tunnel {
-            true => self.write(&socket::binary(frames)).await,
-            false => self.write(frames).await,
-        }
+        if self.is_tunnel {
+self.write(&socket::binary(frames)).await
+} else {
+self.write(frames).await
+}
     }
 
     async fn write(&self, bytes: &[u8]) -> Result<()> {
@@ -212,10 +213,11 @@ impl Session {
             let piece = data.split_to(data.len().min(PIECE_BYTES));
             push(queue, Some(piece), &self.outlet).await?;
         }
-        match is_last {
-            true => push(queue, None, &self.outlet).await,
-            false => Ok(()),
-        }
+        if is_last {
+push(queue, None, &self.outlet).await
+} else {
+Ok(())
+}
     }
 
     /// Reads what has come from the client.

@@ -266,17 +266,16 @@ impl Watch {
     }
 
     fn tell(&mut self, kind: &str, object: &Value, out: &mut Vec<u8>) {
-        let event = match self.call.wants_table() {
-            true => {
-                let is_first = !std::mem::replace(&mut self.has_columns, true);
+        let event = if self.call.wants_table() {
+let is_first = !std::mem::replace(&mut self.has_columns, true);
                 let items = std::slice::from_ref(object);
                 line(
                     kind,
                     &tabled(&self.call, self.selected.kind.kind, items, is_first),
                 )
-            }
-            false => line(kind, object),
-        };
+} else {
+line(kind, object)
+};
         out.extend_from_slice(&event);
     }
 }

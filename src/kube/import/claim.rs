@@ -45,10 +45,11 @@ impl Owner {
             Self::Claim(name) => format!("{space}_{}", units::name(&format!("{name}-{folder}"))),
             Self::Template { set, name } => {
                 let key = units::name(&format!("{set}-{name}-{folder}"));
-                match space == DEFAULT || key.starts_with(&format!("{space}_")) {
-                    true => format!("{key}-{SLOT}"),
-                    false => format!("{space}_{key}-{SLOT}"),
-                }
+                if space == DEFAULT || key.starts_with(&format!("{space}_")) {
+format!("{key}-{SLOT}")
+} else {
+format!("{space}_{key}-{SLOT}")
+}
             }
         }
     }

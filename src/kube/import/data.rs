@@ -53,10 +53,11 @@ impl Shelf {
         let mut contents = Contents::new();
         let is_encoded = kind == Kind::Secret;
         for (key, value) in data.data {
-            let value = match is_encoded {
-                true => decoded(who, &key, &value)?,
-                false => value.as_bytes().to_vec(),
-            };
+            let value = if is_encoded {
+decoded(who, &key, &value)?
+} else {
+value.as_bytes().to_vec()
+};
             contents.insert(key, value);
         }
         for (key, value) in data.binary_data {

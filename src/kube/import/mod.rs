@@ -88,10 +88,11 @@ struct Import {
 
 /// Converts a manifest to a stack.
 pub fn import(text: &str) -> Result<Imported> {
-    let documents = read::documents(text).map_err(|error| match text.contains("{{") {
-        true => error.hint("render the templates first: helm template … | skep import kube -"),
-        false => error,
-    })?;
+    let documents = read::documents(text).map_err(|error| if text.contains("{{") {
+error.hint("render the templates first: helm template … | skep import kube -")
+} else {
+error
+})?;
     let mut objects = Vec::new();
     for document in documents {
         flatten(document, &mut objects, 0)?;
@@ -261,13 +262,14 @@ impl Import {
         }
         let deploys = ["pre-install", "post-install", "pre-upgrade", "post-upgrade"];
         let is_elsewhen = !when.split(',').any(|w| deploys.contains(&w.trim()));
-        let text = match is_elsewhen {
-            true => format!("is left out: it is a Helm hook that runs at {when}, not on deploy"),
-            false => format!(
+        let text = if is_elsewhen {
+format!("is left out: it is a Helm hook that runs at {when}, not on deploy")
+} else {
+format!(
                 "is a Helm hook that runs at {when}: here it runs when the stack is deployed; \
                  services that must wait for it need depends_on"
-            ),
-        };
+            )
+};
         self.remarks.say(who, text);
         is_elsewhen
     }

@@ -57,10 +57,11 @@ fn deployment(spec: &WorkloadSpec) -> Rollout {
         .volumes
         .iter()
         .any(|v| v.persistent_volume_claim.is_some());
-    let (order, most) = match more > 0 && !has_volumes {
-        true => ("start-first", more),
-        false => ("", less),
-    };
+    let (order, most) = if more > 0 && !has_volumes {
+("start-first", more)
+} else {
+("", less)
+};
     Rollout {
         parallelism: Some(most).filter(|n| *n > 1),
         order: order.into(),
@@ -75,10 +76,11 @@ pub fn share(word: &str, all: u64, round_up: bool) -> u64 {
     };
     let percent: u64 = percent.trim().parse().unwrap_or(0);
     let hundredths = all.saturating_mul(percent);
-    match round_up {
-        true => hundredths.div_ceil(100),
-        false => hundredths / 100,
-    }
+    if round_up {
+hundredths.div_ceil(100)
+} else {
+hundredths / 100
+}
 }
 
 #[cfg(test)]

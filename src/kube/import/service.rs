@@ -88,13 +88,12 @@ impl Import {
             let text = format!("is left out: connect to {} directly", spec.external_name);
             return self.remarks.say(who, text);
         }
-        let found = match spec.selector.is_empty() {
-            true => Vec::new(),
-            false => {
-                let is_selected = |m: &ConvertedWorkload| m.is_selected(&spec.selector);
+        let found = if spec.selector.is_empty() {
+Vec::new()
+} else {
+let is_selected = |m: &ConvertedWorkload| m.is_selected(&spec.selector);
                 self.with_labels(&spec.selector, is_selected, NAMED_MAX + 2)
-            }
-        };
+};
         let Some((&index, others)) = found.split_first() else {
             spec.settle();
             let text = "is left out: it selects no workload in the file";

@@ -61,10 +61,11 @@ impl<'a> Volumes<'a> {
 
     /// Whether another mount has the same files as this one.
     fn is_met(&self, mount: &VolumeMount) -> bool {
-        let times = match self.is_whole(&mount.name) {
-            true => self.mounts.get(&*mount.name),
-            false => self.folders.get(&(&*mount.name, folder(mount))),
-        };
+        let times = if self.is_whole(&mount.name) {
+self.mounts.get(&*mount.name)
+} else {
+self.folders.get(&(&*mount.name, folder(mount)))
+};
         times.is_some_and(|times| *times > 1)
     }
 
@@ -186,10 +187,11 @@ impl Import {
                 .insert(file::VOLUME_KIND.into(), "single".into());
         }
         let folder = claim::folder(&mount.sub_path);
-        let separate = match common.volumes.is_whole(&mount.name) {
-            true => "",
-            false => &folder,
-        };
+        let separate = if common.volumes.is_whole(&mount.name) {
+""
+} else {
+&folder
+};
         // Earlier imports put no namespace before the volumes of a StatefulSet.
         let (earlier, now) = match owner {
             Owner::Claim(_) => (owner.earlier("STACK", separate), format!("STACK_{key}")),
@@ -274,19 +276,21 @@ impl Import {
                     self.remarks.say(who, text);
                 }
                 // Unless the whole volume is mounted too, each folder is a volume.
-                let (own, subpath) = match common.volumes.is_whole(&mount.name) {
-                    true => ("", folder(mount)),
-                    false => (folder(mount), ""),
-                };
+                let (own, subpath) = if common.volumes.is_whole(&mount.name) {
+("", folder(mount))
+} else {
+(folder(mount), "")
+};
                 // With an underscore, like those of claims that set their name.
                 let identity = format!("{who}/{}/{own}", mount.name);
                 let key = self.volume_key(&format!("scratch_{name}-{own}"), identity);
                 // A write through Kubernetes' API may change one of the containers that share it and
                 // leave the others, so this name has to stay the same in all versions.
-                let volume = match is_met {
-                    true => of_task(&units::name(&format!("{name}-{own}"))),
-                    false => of_task(&key),
-                };
+                let volume = if is_met {
+of_task(&units::name(&format!("{name}-{own}")))
+} else {
+of_task(&key)
+};
                 self.file.volumes.insert(key.clone(), volume);
                 let mut made = mounted("volume", Text::from(key), mount);
                 made.volume.subpath = subpath.into();
@@ -364,20 +368,22 @@ impl Import {
             }
             return Ok(());
         };
-        let count = match of.items.is_empty() {
-            true => contents.len(),
-            false => of.items.len(),
-        };
+        let count = if of.items.is_empty() {
+contents.len()
+} else {
+of.items.len()
+};
         common.allowance.take(count)?;
         let whole = |key: &String| Item {
             key: key.clone().into(),
             path: key.clone().into(),
             ..Item::default()
         };
-        let items: Vec<Item> = match of.items.is_empty() {
-            true => contents.keys().map(whole).collect(),
-            false => of.items.clone(),
-        };
+        let items: Vec<Item> = if of.items.is_empty() {
+contents.keys().map(whole).collect()
+} else {
+of.items.clone()
+};
         if mount.sub_path.is_empty() {
             let text = "files of configs and secrets are laid into folders of the image: what the \
                         image has there stays";

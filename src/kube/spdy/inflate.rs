@@ -133,10 +133,11 @@ impl std::fmt::Debug for Inflater {
 impl Inflater {
     /// Inflates the next header block. It has to end with a flush, as SPDY demands.
     pub fn block(&mut self, input: &[u8]) -> Result<Vec<u8>, Malformed> {
-        let mut input = match self.has_begun {
-            true => input,
-            false => self.begin(input)?,
-        };
+        let mut input = if self.has_begun {
+input
+} else {
+self.begin(input)?
+};
         let mut block = Vec::new();
         loop {
             let (state, window) = (&mut self.state, &mut self.window);

@@ -237,10 +237,11 @@ impl Connection {
 
     /// Returns the frame that accepts a stream. To be sent in the order of the calls.
     pub fn accept(&mut self, stream: u32) -> Vec<u8> {
-        let head = match self.has_replied {
-            true => &[],
-            false => &ZLIB_HEAD[..],
-        };
+        let head = if self.has_replied {
+&[]
+} else {
+&ZLIB_HEAD[..]
+};
         self.has_replied = true;
         control(REPLY, &[&stream.to_be_bytes(), head, &NO_HEADERS])
     }

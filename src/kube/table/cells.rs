@@ -57,10 +57,11 @@ pub(super) fn pairs(object: &Value, pointer: &str) -> String {
     let pairs: Vec<String> = pairs
         .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
         .collect();
-    match pairs.is_empty() {
-        true => "<none>".to_owned(),
-        false => pairs.join(","),
-    }
+    if pairs.is_empty() {
+"<none>".to_owned()
+} else {
+pairs.join(",")
+}
 }
 
 /// Returns a field of all containers of a workload's template.
@@ -151,10 +152,11 @@ pub(super) fn external(service: &Value) -> String {
     let ingress = list(service, "/status/loadBalancer/ingress").map(|i| text(i, "/ip"));
     let fixed = list(service, "/spec/externalIPs").filter_map(Value::as_str);
     let all: Vec<&str> = ingress.chain(fixed).collect();
-    match all.is_empty() {
-        true => "<none>".to_owned(),
-        false => all.join(","),
-    }
+    if all.is_empty() {
+"<none>".to_owned()
+} else {
+all.join(",")
+}
 }
 
 /// Returns `80:31009/TCP` for a port with a node port, else `80/TCP`.
@@ -170,10 +172,11 @@ pub(super) fn ports(service: &Value) -> String {
         }
     });
     let ports: Vec<String> = ports.collect();
-    match ports.is_empty() {
-        true => "<none>".to_owned(),
-        false => ports.join(","),
-    }
+    if ports.is_empty() {
+"<none>".to_owned()
+} else {
+ports.join(",")
+}
 }
 
 /// Returns the number of entries of a ConfigMap or Secret.
@@ -212,10 +215,11 @@ pub(super) fn roles(node: &Value) -> String {
     let roles: Vec<&str> = roles
         .filter_map(|label| label.strip_prefix("node-role.kubernetes.io/"))
         .collect();
-    match roles.is_empty() {
-        true => "<none>".to_owned(),
-        false => roles.join(","),
-    }
+    if roles.is_empty() {
+"<none>".to_owned()
+} else {
+roles.join(",")
+}
 }
 
 pub(super) fn address(node: &Value, kind: &str) -> String {
@@ -259,10 +263,11 @@ pub(super) fn last_schedule(job: &Value, now: i64) -> String {
 fn some(all: impl Iterator<Item = String>) -> String {
     let (mut shown, mut others) = (Vec::new(), 0);
     for text in all {
-        match shown.len() < SHOWN_MAX {
-            true => shown.push(text),
-            false => others += 1,
-        }
+        if shown.len() < SHOWN_MAX {
+shown.push(text)
+} else {
+others += 1;
+}
     }
     match others {
         0 => shown.join(","),
@@ -283,10 +288,11 @@ pub(super) fn endpoints(object: &Value) -> String {
         }
         ports.into_iter().flat_map(move |port| {
             let addresses = list(subset, "/addresses").map(|addr| text(addr, "/ip"));
-            addresses.map(move |ip| match ip.contains(':') && !port.is_empty() {
-                true => format!("[{ip}]{port}"),
-                false => format!("{ip}{port}"),
-            })
+            addresses.map(move |ip| if ip.contains(':') && !port.is_empty() {
+format!("[{ip}]{port}")
+} else {
+format!("{ip}{port}")
+})
         })
     }))
 }
@@ -302,10 +308,11 @@ pub(super) fn slice_addresses(slice: &Value) -> String {
 }
 
 fn or_unset(text: String) -> String {
-    match text.is_empty() {
-        true => "<unset>".to_owned(),
-        false => text,
-    }
+    if text.is_empty() {
+"<unset>".to_owned()
+} else {
+text
+}
 }
 
 /// Returns the short forms of a claim's access modes, such as `RWO`.
@@ -347,20 +354,22 @@ pub(super) fn targets(scaler: &Value) -> String {
             format!("{name}: {now}/{wanted}")
         });
     let metrics: Vec<String> = metrics.collect();
-    match metrics.is_empty() {
-        true => "<none>".to_owned(),
-        false => metrics.join(", "),
-    }
+    if metrics.is_empty() {
+"<none>".to_owned()
+} else {
+metrics.join(", ")
+}
 }
 
 /// Returns the hosts of an Ingress; `*` stands for all.
 pub(super) fn hosts(ingress: &Value) -> String {
     let hosts = list(ingress, "/spec/rules").map(|rule| text(rule, "/host"));
     let hosts: Vec<&str> = hosts.filter(|host| !host.is_empty()).collect();
-    match hosts.is_empty() {
-        true => "*".to_owned(),
-        false => hosts.join(","),
-    }
+    if hosts.is_empty() {
+"*".to_owned()
+} else {
+hosts.join(",")
+}
 }
 
 pub(super) fn ingress_ports(ingress: &Value) -> &'static str {

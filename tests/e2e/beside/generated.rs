@@ -114,10 +114,11 @@ impl Pair {
         let found = eventually(CONVERGE, "the comparison ends", || {
             let [swarm, skep] = self.both().map(|api| api.lines(&read(api)));
             let found = unlisted(&swarm, &skep, &intended).join("\n");
-            match found.is_empty() || began.elapsed() >= patience {
-                true => Ok(found),
-                false => Err(found),
-            }
+            if found.is_empty() || began.elapsed() >= patience {
+Ok(found)
+} else {
+Err(found)
+}
         });
         if !found.is_empty() {
             self.differences.update(|count| count + 1);

@@ -112,10 +112,11 @@ impl Generator {
             let entry = (path.to_owned(), (*value).to_owned());
             !is_keyed || self.used.insert(entry)
         });
-        let mark = match is_keyed {
-            true => format!("/{}", self.used.len()),
-            false => String::new(),
-        };
+        let mark = if is_keyed {
+format!("/{}", self.used.len())
+} else {
+String::new()
+};
         let value = match form.kind {
             "one" => values[0].to_owned(),
             "list" => format!("[{}]", values.join(", ")),

@@ -61,7 +61,7 @@ fn a_volume_comes_back_whole_and_a_torn_backup_changes_nothing() {
     fs::write(&torn, &changed[..middle]).unwrap();
     restore(&torn, &["--stop"]).expect_refusal(1, &["torn.backup", "incomplete"]);
     fs::write(&torn, "no backup at all").unwrap();
-    restore(&torn, &["--stop"]).expect_refusal(1, &["torn.backup", "no backup of a volume"]);
+    restore(&torn, &["--stop"]).expect_refusal(1, &["torn.backup", "not a backup of a volume"]);
     lab.until_running(1, "web", 1);
     assert_eq!(exec("cat /data/new; ls /data"), "new\nnew\nsparse\n");
 

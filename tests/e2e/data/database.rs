@@ -111,7 +111,7 @@ fn moves_survive_the_death_of_any_daemon(lab: &Lab, load: &Load) {
     let to = lab.name(other(&home()));
     let moved = lab.skep(1, &["volume", "move", "db-1", &to]);
     moved.expect_ok("move");
-    assert!(moved.err.contains("db.1 was away for"), "{moved}");
+    assert!(moved.err.contains("db.1 was down for"), "{moved}");
     assert_eq!(home(), to);
     assert_eq!(nodes_with(lab, "db-1"), BTreeSet::from([to.clone()]));
     let again = lab.skep(1, &["volume", "move", "db-1", &to]);
@@ -120,10 +120,10 @@ fn moves_survive_the_death_of_any_daemon(lab: &Lab, load: &Load) {
     nowhere.expect_refusal(1, &["nowhere"]);
 
     for (victim, stage) in [
-        ("source", "copying what has changed"),
+        ("source", "copying final changes"),
         ("target", "copying"),
-        ("leader", "copying what has changed"),
-        ("leader", "starts on its new node"),
+        ("leader", "copying final changes"),
+        ("leader", "on its new node"),
     ] {
         let from = home();
         let to = other(&from);

@@ -74,7 +74,7 @@ pub fn a_stacks_volume_is_backed_up_and_comes_back(lab: &Lab) {
     assert!(said.err.contains(&problem), "{said}");
     assert!(lab.skep(1, &["explain"]).out.contains(&problem));
     let now = ["swarm", "backup", "--now"];
-    lab.skep(1, &now).expect_refusal(1, &["no directory"]);
+    lab.skep(1, &now).expect_refusal(1, &["does not exist on this host"]);
     let other = folder.path().join("swarm");
     fs::create_dir(&other).unwrap();
     let said = lab.skep(1, &["swarm", "update", "--backup-to", &path("swarm")]);
@@ -101,7 +101,7 @@ pub fn a_stacks_volume_is_backed_up_and_comes_back(lab: &Lab) {
     eventually(CONVERGE, "the reason is told", || {
         let told = lab.skep(1, &["explain"]).out;
         let is_told =
-            told.contains("backups of volume shop_data: ") && told.contains("no directory");
+            told.contains("backups of volume shop_data: ") && told.contains("does not exist on this host");
         is_told.then_some(()).ok_or(told)
     });
     let shown = lab.ok(1, &["service", "inspect", "--pretty", "shop_db"]);
@@ -146,12 +146,12 @@ pub fn a_stacks_volume_is_backed_up_and_comes_back(lab: &Lab) {
     let restore = ["volume", "restore", "--stop", "--identity", &path("key")];
     // A file of the other kind is refused before anything is stopped.
     lab.skep(1, &[&restore[..], &["shop_data", of_swarm]].concat())
-        .expect_refusal(1, &["one of a swarm", "skep swarm restore"]);
+        .expect_refusal(1, &["is a backup of a swarm", "skep swarm restore"]);
     lab.skep(
         1,
         &["swarm", "restore", "--identity", &path("key"), &newest],
     )
-    .expect_refusal(1, &["one of a volume", "skep volume restore"]);
+    .expect_refusal(1, &["is a backup of a volume", "skep volume restore"]);
     assert_eq!(lab.all_containers("shop_db"), containers);
     lab.ok(1, &[&restore[..], &["shop_data", &newest]].concat());
     lab.until_running(1, "shop_db", 1);

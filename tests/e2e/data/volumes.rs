@@ -131,7 +131,7 @@ fn volumes_of_all_nodes_are_listed_inspected_and_removed() {
     lab.until_node(1, 3, "Status", "Down");
     assert_eq!(state(), "current true\n");
     let unanswered = lab.skep(1, &["volume", "abandon", &volume]);
-    unanswered.expect_refusal(1, &["gives up the data", "was not abandoned"]);
+    unanswered.expect_refusal(1, &["abandons the data", "was not abandoned"]);
     lab.ok(1, &["volume", "abandon", "--force", &volume]);
     assert_eq!(state(), "outdated true\n");
     let said = lab.skep(1, &["volume", "rm", &copy]);
@@ -271,7 +271,7 @@ fn goes_back_from_where_it_does_not_start(lab: &Lab) {
         );
     };
     let moves = || lab.skep(1, &["volume", "move", "picky-1", &to]);
-    let back = format!("picky.1 does not start on {to}, and is back on {from}");
+    let back = format!("picky.1 failed to start on {to}, and is back on {from}");
 
     // No container can be made there, so nobody has used the new copy.
     std::fs::remove_dir(folder.path().join(&to)).unwrap();
@@ -299,7 +299,7 @@ fn goes_back_from_where_it_does_not_start(lab: &Lab) {
     lab.ok(1, &["service", "update", "--no-healthcheck", "picky"]);
     let said = moves();
     let kept = format!("the old copy is still on {from}");
-    said.expect_refusal(1, &["picky.1 has moved", "fails there", &kept]);
+    said.expect_refusal(1, &["picky.1 has moved", "failed there", &kept]);
     let old = format!("{from}/picky-1");
     assert!(
         said.err.contains(&format!("skep volume rm {old}")),

@@ -20,7 +20,7 @@ pub fn deployers_are_confined(people: &People) {
 
 fn hosts_stay_out_of_reach(people: &People) {
     for (flags, why) in [
-        ("--publish-add 22:80", "port for ssh"),
+        ("--publish-add 22:80", "SSH port"),
         ("--publish-add 7946:80", "Skep uses it"),
         (
             "--log-driver syslog --log-opt syslog-address=unix:///dev/log",
@@ -64,10 +64,10 @@ fn hosts_stay_out_of_reach(people: &People) {
     let rollback = words("service rollback --detach shop_web");
     people
         .skep("dan", &rollback)
-        .expect_refusal(1, &["mounts /etc of the host"]);
+        .expect_refusal(1, &["mounts the host path /etc"]);
     people
         .docker("dan", &rollback)
-        .expect_refusal(1, &["mounts /etc of the host"]);
+        .expect_refusal(1, &["mounts the host path /etc"]);
 }
 
 fn grants_hold_for_every_api(people: &People) {

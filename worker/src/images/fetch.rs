@@ -185,10 +185,11 @@ async fn attempt(
     // If either fails, the other is cancelled, because a truncated archive cannot be imported.
     let taking = async {
         let taken = engine::load(&means.client, id, archive).await;
-        taken.map_err(|error| match all_ours {
-            true => Failure::Other(error),
-            false => Failure::Others(error),
-        })
+        taken.map_err(|error| if all_ours {
+Failure::Other(error)
+} else {
+Failure::Others(error)
+})
     };
     let both = async { tokio::try_join!(coming, taking).map(|((), engine_id)| engine_id) };
     let telling = async {
@@ -360,10 +361,11 @@ impl Sources {
                     return writer
                         .finish()
                         .await
-                        .map_err(|error| match gave.is_empty() {
-                            true => broken(error).into(),
-                            false => Failure::Wrong(who, error.to_string()),
-                        });
+                        .map_err(|error| if gave.is_empty() {
+broken(error).into()
+} else {
+Failure::Wrong(who, error.to_string())
+});
                 };
                 tracing::debug!(
                     part = %digest,
@@ -380,10 +382,11 @@ impl Sources {
                 tokio::time::sleep(ROUND_PAUSE).await;
                 continue;
             }
-            let why = match reasons.is_empty() {
-                true => "no node has it".to_owned(),
-                false => reasons.join("; "),
-            };
+            let why = if reasons.is_empty() {
+"no node has it".to_owned()
+} else {
+reasons.join("; ")
+};
             let why = format!("image {id} is not available: {why}");
             return Err(RuntimeError::NoSuchImage(why).into());
         }

@@ -127,10 +127,11 @@ impl Ids {
         }
         let mut book = self.lock();
         for (digest, document) in others {
-            let document = match document.len() <= DOCUMENT_BYTES_MAX {
-                true => String::from_utf8(document.to_vec()).unwrap_or_default(),
-                false => String::new(),
-            };
+            let document = if document.len() <= DOCUMENT_BYTES_MAX {
+String::from_utf8(document.to_vec()).unwrap_or_default()
+} else {
+String::new()
+};
             let entry = Entry {
                 engine_id: engine_id.to_string(),
                 document,

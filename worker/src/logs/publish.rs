@@ -213,10 +213,11 @@ async fn read<R: Runtime>(
     let mut stream = runtime.logs(&container, options).await?;
     let mut until_ns = i64::MIN;
     loop {
-        let next = match follow {
-            true => stream.next().await,
-            false => next(runtime, &mut stream, QUIET).await?,
-        };
+        let next = if follow {
+stream.next().await
+} else {
+next(runtime, &mut stream, QUIET).await?
+};
         let Some(line) = next else { return Ok(()) };
         let Line {
             stream,

@@ -167,10 +167,11 @@ async fn converse(resolver: &impl Resolver, mut stream: TcpStream, from: IpAddr)
 
 impl Resolver for Desk {
     fn at_once(&self, from: IpAddr, question: &[u8]) -> Reply {
-        match self.is_new(from) {
-            true => Reply::Forward,
-            false => self.reply(from, question, true),
-        }
+        if self.is_new(from) {
+Reply::Forward
+} else {
+self.reply(from, question, true)
+}
     }
 
     async fn answer(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {

@@ -42,10 +42,11 @@ impl Nameservers {
     pub fn of_container(&self, id: &str, servers: &[String], is_there: bool) {
         let servers: Vec<SocketAddr> = servers.iter().filter_map(|text| server(text)).collect();
         let mut held = self.containers.write();
-        match servers.is_empty() || !is_there {
-            true => held.remove(id),
-            false => held.insert(id.to_owned(), servers),
-        };
+        if servers.is_empty() || !is_there {
+held.remove(id)
+} else {
+held.insert(id.to_owned(), servers)
+};
     }
 
     /// Returns the DNS servers of a task or another container; empty: use the host's.

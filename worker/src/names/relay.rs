@@ -191,10 +191,11 @@ async fn attend(client: Client, shared: Arc<Shared>) {
         });
         containers.report(process, fault);
         has_failed = error.is_some();
-        let pause = match has_failed {
-            true => RETRY_INTERVAL,
-            false => PROBE_INTERVAL,
-        };
+        let pause = if has_failed {
+RETRY_INTERVAL
+} else {
+PROBE_INTERVAL
+};
         tokio::time::sleep(pause).await;
     }
     containers.report(process, None);

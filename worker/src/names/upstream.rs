@@ -52,10 +52,11 @@ impl Upstream {
         theirs: Vec<SocketAddr>,
     ) -> Option<Vec<u8>> {
         let _room = self.room.try_acquire().ok()?;
-        let servers = match theirs.is_empty() {
-            true => self.servers(),
-            false => theirs,
-        };
+        let servers = if theirs.is_empty() {
+self.servers()
+} else {
+theirs
+};
         let asked = async {
             let mut answers = FuturesUnordered::new();
             // Cycles through the resolvers, because a packet may be lost.

@@ -184,10 +184,11 @@ impl Networks {
         let with_ipv6 = family::Family::V6.subnet_of(network).is_some();
         let mtu = found.mtu(&self.planner().here(&tables), with_ipv6);
         let least = if with_ipv6 { ipv6::MTU_MIN } else { 0 };
-        Ok(match network.encrypted {
-            true => mtu.saturating_sub(wireguard::BYTES).max(least),
-            false => mtu,
-        })
+        Ok(if network.encrypted {
+mtu.saturating_sub(wireguard::BYTES).max(least)
+} else {
+mtu
+})
     }
 
     /// Adds IPv6 proxy neighbour entries to a network's new bridge, for addresses that are

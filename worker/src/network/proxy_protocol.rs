@@ -175,13 +175,12 @@ async fn connect(client: IpAddr, port: u16, shared: &Shared) -> io::Result<(TcpS
     // Refuses connections to the proxy's own port, which is not a published one.
     let ways = ways.ok_or(io::ErrorKind::ConnectionRefused)?;
     let (sticky, ways) = &*ways;
-    let first = match sticky {
-        true => {
-            let tasks: Vec<&str> = ways.iter().map(|w| w.target.task_id.as_str()).collect();
+    let first = if sticky {
+let tasks: Vec<&str> = ways.iter().map(|w| w.target.task_id.as_str()).collect();
             stays_with(number(client), &tasks).unwrap_or(0)
-        }
-        false => shared.turn.fetch_add(1, Ordering::Relaxed) % ways.len().max(1),
-    };
+} else {
+shared.turn.fetch_add(1, Ordering::Relaxed) % ways.len().max(1)
+};
     let mut error = io::ErrorKind::ConnectionRefused.into();
     for way in ways.iter().cycle().skip(first).take(ways.len()) {
         let to = SocketAddr::new(way.target.addr, way.target.port.unwrap_or(0));

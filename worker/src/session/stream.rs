@@ -140,10 +140,11 @@ impl Session {
                 heartbeater.stop();
                 self.stand_down(known).await;
             }
-            match self.claim.is_refused.load(Ordering::Relaxed) {
-                true => self.fail(DUPLICATE),
-                false => self.fail(&format!("manager {addr}: {}", refused.error)),
-            }
+            if self.claim.is_refused.load(Ordering::Relaxed) {
+self.fail(DUPLICATE)
+} else {
+self.fail(&format!("manager {addr}: {}", refused.error))
+}
             if refused.is_silent {
                 dialer.drop_connection(&addr);
             }

@@ -159,10 +159,11 @@ pub fn conduct(
         if let Some((machine, role)) = broken {
             let status = machine.status().clone();
             let title = role.title();
-            let error = match status.error.is_empty() {
-                true => String::new(),
-                false => format!("{title}: {}", plain(&status.error)),
-            };
+            let error = if status.error.is_empty() {
+String::new()
+} else {
+format!("{title}: {}", plain(&status.error))
+};
             let message = match status.message.as_str() {
                 NOT_STARTED => NOT_STARTED.to_owned(),
                 _ => format!("{title} ended"),
@@ -266,10 +267,11 @@ pub fn status(main: &Machine, members: &[(&Machine, &Role)]) -> TaskStatus {
             } else {
                 let container = status.container.as_ref();
                 let has_started = container.is_some_and(|c| c.exit_code.is_some());
-                status.set_state(match has_started {
-                    true => TaskState::Starting,
-                    false => TaskState::Ready,
-                });
+                status.set_state(if has_started {
+TaskState::Starting
+} else {
+TaskState::Ready
+});
             }
             status.error.clear();
             "stopping its other containers".clone_into(&mut status.message);

@@ -18,10 +18,11 @@ pub(super) enum Certainty {
 
 impl Certainty {
     pub(super) fn new(maybe_running: bool) -> Self {
-        match maybe_running {
-            true => Self::Inherited,
-            false => Self::Known,
-        }
+        if maybe_running {
+Self::Inherited
+} else {
+Self::Known
+}
     }
 
     pub(super) fn inspected(&mut self) {

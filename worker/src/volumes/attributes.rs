@@ -149,10 +149,11 @@ impl Reader {
                 Err(Errno::NODATA) => continue,
                 Err(error) => return Err(error.into()),
             };
-            let (prefix, value) = match name.contains(&b'\n') || value.contains(&b'\n') {
-                true => (XATTR_BASE64, BASE64.encode(value).into()),
-                false => (XATTR, value.to_vec()),
-            };
+            let (prefix, value) = if name.contains(&b'\n') || value.contains(&b'\n') {
+(XATTR_BASE64, BASE64.encode(value).into())
+} else {
+(XATTR, value.to_vec())
+};
             let key = [prefix, &escape(name)].concat();
             let size = u64::try_from(LENGTH_BYTES_MAX + key.len() + value.len());
             room = size
@@ -183,10 +184,11 @@ pub struct Attributes {
 impl Attributes {
     /// Reads the attributes of an archive's entry. `escaped`: whether the archive escapes names.
     pub fn of(entry: &mut tar::Entry<'_, impl io::Read>, escaped: bool) -> io::Result<Self> {
-        let name_of = |text: &[u8]| match escaped {
-            true => unescape(text),
-            false => text.to_vec(),
-        };
+        let name_of = |text: &[u8]| if escaped {
+unescape(text)
+} else {
+text.to_vec()
+};
         let header = entry.header();
         let id = |id: u64| u32::try_from(id).map_err(io::Error::other);
         let mut found = Self {

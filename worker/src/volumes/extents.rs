@@ -57,10 +57,11 @@ impl Read for Data<'_> {
         };
         let most = usize::try_from(*left).map_or(into.len(), |left| left.min(into.len()));
         let into = into.get_mut(..most).unwrap_or_default();
-        let read = match self.is_short {
-            true => 0,
-            false => self.file.read_at(into, *at)?,
-        };
+        let read = if self.is_short {
+0
+} else {
+self.file.read_at(into, *at)?
+};
         let read = if read == 0 {
             self.is_short = true;
             into.fill(0);

@@ -124,10 +124,11 @@ fn told(error: &io::Error) -> String {
 
 async fn list(client: &Client, asked: &ListVolumes) -> Result<Vec<Volume>> {
     let volumes = engine::list(client, &asked.name).await?;
-    match asked.sizes {
-        true => Ok(size::measure(volumes).await),
-        false => Ok(volumes),
-    }
+    if asked.sizes {
+Ok(size::measure(volumes).await)
+} else {
+Ok(volumes)
+}
 }
 
 async fn existing(client: &Client, name: &str) -> Result<Volume> {

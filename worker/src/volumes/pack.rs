@@ -168,10 +168,11 @@ impl<W: Write> Pack<W> {
         let meta = folder.file.metadata()?;
         let mut records = self.reader.records(&folder.file)?;
         records.extend(attributes::time(&meta));
-        let path = match folder.path.as_os_str().is_empty() {
-            true => Path::new("."),
-            false => &folder.path,
-        };
+        let path = if folder.path.as_os_str().is_empty() {
+Path::new(".")
+} else {
+&folder.path
+};
         let header = header(&meta, EntryType::Directory);
         self.append(records, header, path, io::empty())
     }

@@ -34,13 +34,14 @@ pub fn content(volume: &Volume) -> Result<PathBuf, String> {
             volume.name, volume.driver
         ));
     }
-    match path.is_dir() {
-        true => Ok(path),
-        false => Err(format!(
+    if path.is_dir() {
+Ok(path)
+} else {
+Err(format!(
             "driver {} does not expose volume {} on this host's filesystem",
             volume.driver, volume.name
-        )),
-    }
+        ))
+}
 }
 
 /// A pass of a copy that is made in several.

@@ -65,10 +65,11 @@ pub fn unpack(
     let mut rest = archive.into_inner();
     io::copy(&mut rest, &mut io::sink()).map_err(|error| broken(&error))?;
     // The volume's own folder is the last entry.
-    match tree.has_root {
-        true => Ok(head),
-        false => Err("the backup is incomplete: unexpected end of archive".to_owned()),
-    }
+    if tree.has_root {
+Ok(head)
+} else {
+Err("the backup is incomplete: unexpected end of archive".to_owned())
+}
 }
 
 /// Reader that tells its own errors, which are the archive's, from those of the disk.

@@ -87,10 +87,11 @@ impl ImagePeer for Other {
         if is_large && self.manner == Manner::Lies {
             part[BALLAST_BYTES / 2] ^= 1;
         }
-        let end = match is_large && self.manner == Manner::Dies {
-            true => part.len() / 2,
-            false => part.len(),
-        };
+        let end = if is_large && self.manner == Manner::Dies {
+part.len() / 2
+} else {
+part.len()
+};
         let (chunks, waiting) = mpsc::channel(4);
         if self.manner == Manner::Waits {
             tokio::spawn(async move {

@@ -256,12 +256,13 @@ impl Planner {
             let keys: Vec<SlotKey> = fleet.taken().map(key).collect();
             let are_chosen = service.spec.as_ref().is_some_and(are_chosen);
             let has_own_data = has_homes(service) && draft.world.knows_volumes();
-            let victims = match are_chosen || has_own_data {
-                // The chosen addresses belong to the lowest slots, so these are kept. So are their
-                // volumes, because these are the slots that come back after a stop.
-                true => keys.into_iter().skip(keep).collect(),
-                false => victims(draft, &policy(service), keys, keep),
-            };
+            let victims = if are_chosen || has_own_data {
+// The chosen addresses belong to the lowest slots, so these are kept. So are their
+// volumes, because these are the slots that come back after a stop.
+keys.into_iter().skip(keep).collect()
+} else {
+victims(draft, &policy(service), keys, keep)
+};
             for key in victims {
                 if draft.is_full() {
                     self.dirty.services.insert(service.id().to_owned());

@@ -271,10 +271,11 @@ impl Planner {
             return;
         }
         let policy = policy(&service);
-        let template = match beside {
-            true => service.template_version,
-            false => update::template_for_restart(&draft.world, &service, last),
-        };
+        let template = if beside {
+service.template_version
+} else {
+update::template_for_restart(&draft.world, &service, last)
+};
         let same = template == last.template_version;
         if (same || by_itself) && !may_follow(&policy, last, draft.now) {
             return;

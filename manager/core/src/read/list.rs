@@ -57,10 +57,11 @@ pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListRes
             .map(|n| view.object((**n).clone()))
             .collect(),
         Kind::Service => services(world, request)?
-            .map(|s| match request.brief {
-                true => view.object(brief(s)),
-                false => view.object((**s).clone()),
-            })
+            .map(|s| if request.brief {
+view.object(brief(s))
+} else {
+view.object((**s).clone())
+})
             .collect(),
         Kind::Task => tasks(world, view, request)?
             .into_iter()

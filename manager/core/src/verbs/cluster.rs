@@ -167,10 +167,11 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
         end(context, found, root)?;
     }
     let next = Cluster {
-        labelled_tokens: match begins {
-            true => join_token::for_root(found, root, &verb.labelled_secrets)?,
-            false => found.labelled_tokens.clone(),
-        },
+        labelled_tokens: if begins {
+join_token::for_root(found, root, &verb.labelled_secrets)?
+} else {
+found.labelled_tokens.clone()
+},
         root_ca: Some(root.clone()),
         join_tokens: Some(tokens.clone()),
         ..(**found).clone()
@@ -187,13 +188,14 @@ pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Ex
             format!("is {}; this version supports up to {LEVEL}", verb.level),
         ));
     }
-    let changes = match verb.level > context.world.level() {
-        true => vec![put(Cluster {
+    let changes = if verb.level > context.world.level() {
+vec![put(Cluster {
             level: verb.level,
             ..(**found).clone()
-        })],
-        false => Vec::new(),
-    };
+        })]
+} else {
+Vec::new()
+};
     Ok(context.answer(Kind::Cluster, found.id(), changes, Vec::new()))
 }
 

@@ -122,10 +122,11 @@ fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()
     keys.sort_unstable();
     keys.dedup();
     // The values are left out, because they may contain passwords.
-    let what = match keys.is_empty() {
-        true => format!("the driver {}", driver(&volume.driver)),
-        false => format!("different driver options ({})", keys.join(", ")),
-    };
+    let what = if keys.is_empty() {
+format!("the driver {}", driver(&volume.driver))
+} else {
+format!("different driver options ({})", keys.join(", "))
+};
     let copies: Vec<String> = hosts
         .iter()
         .take(WARNINGS_MAX)

@@ -167,10 +167,11 @@ pub(super) fn certificate_issued(
     let id = &verb.node_id;
     let cluster = context.world.cluster();
     let Some(node) = context.world.node(id) else {
-        return Err(match context.world.is_removed(id) {
-            true => removed(id),
-            false => Error::not_found("node", id),
-        });
+        return Err(if context.world.is_removed(id) {
+removed(id)
+} else {
+Error::not_found("node", id)
+});
     };
     let object = format!("node {}", resolve::node_name(node));
     let again = "renew the certificate again";

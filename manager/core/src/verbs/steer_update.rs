@@ -79,10 +79,11 @@ pub(super) fn resumed(status: UpdateStatus, now: Nanos) -> UpdateStatus {
     };
     // A rollback keeps the message of the failure that caused it.
     let is_kept = status.by_operator || state == State::RollbackStarted;
-    let first_failure = match is_kept {
-        true => status.first_failure.clone(),
-        false => String::new(),
-    };
+    let first_failure = if is_kept {
+status.first_failure.clone()
+} else {
+String::new()
+};
     let failures = if status.by_operator {
         status.failures
     } else {

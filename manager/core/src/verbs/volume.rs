@@ -28,10 +28,11 @@ const MOVE_ID_LEN_MAX: usize = 64;
 const BACKUP_BYTES_MAX: usize = 4_400;
 
 pub(super) fn change(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
-    let about = |error: Error| match error.object.is_empty() {
-        true => error.on(format!("volume {}", verb.name)),
-        false => error,
-    };
+    let about = |error: Error| if error.object.is_empty() {
+error.on(format!("volume {}", verb.name))
+} else {
+error
+};
     run(context, verb).map_err(about)
 }
 

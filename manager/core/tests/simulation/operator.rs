@@ -317,15 +317,16 @@ fn change(dice: &mut Dice, spec: &mut ServiceSpec) {
         13 => {
             let task = spec.task.get_or_insert_default();
             let container = task.container.get_or_insert_default();
-            container.mounts = match dice.percent(60) {
-                true => vec![Mount {
+            container.mounts = if dice.percent(60) {
+vec![Mount {
                     r#type: MountType::Volume.into(),
                     source: "data-{{.Task.Slot}}".to_owned(),
                     target: "/data".to_owned(),
                     ..Mount::default()
-                }],
-                false => Vec::new(),
-            };
+                }]
+} else {
+Vec::new()
+};
         }
         15 => {
             let placement = spec

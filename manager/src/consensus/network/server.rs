@@ -103,10 +103,11 @@ impl RaftService {
 
     /// Refuses a leader that this manager is known to have helped to replace.
     fn check_leader(&self, leader: &Vote) -> Result<(), Status> {
-        match self.0.eligibility.is_deposed(leader) {
-            true => Err(Error::precondition("a newer leader has been elected").into()),
-            false => Ok(()),
-        }
+        if self.0.eligibility.is_deposed(leader) {
+Err(Error::precondition("a newer leader has been elected").into())
+} else {
+Ok(())
+}
     }
 }
 

@@ -62,13 +62,12 @@ impl ControlService {
         // Before taking a place, because without a leader this lasts until the deadline.
         let world = self.fresh(&call).await?;
         let members = &self.parts.members;
-        let (found, unhealthy) = match reference.is_empty() {
-            true => {
-                let trials = self.trials.problems(&self.parts, &world, call.deadline);
+        let (found, unhealthy) = if reference.is_empty() {
+let trials = self.trials.problems(&self.parts, &world, call.deadline);
                 tokio::join!(trials, members.probe())
-            }
-            false => (Vec::new(), members.problems()),
-        };
+} else {
+(Vec::new(), members.problems())
+};
         let place = place(&self.explanations, &call, "explanations").await?;
         let world = self.parts.follow.world();
         let service = self.clone();
@@ -168,11 +167,12 @@ impl ControlService {
         let caller = call.clone();
         let check = move || {
             // After the deadline the caller is gone, so the remaining writes are not checked.
-            let in_time = |write| match Instant::now() < call.deadline {
-                true => Ok(write),
-                false => Err(Error::new(Code::Timeout, "the check timed out")
-                    .hint("try another manager, or deploy in parts")),
-            };
+            let in_time = |write| if Instant::now() < call.deadline {
+Ok(write)
+} else {
+Err(Error::new(Code::Timeout, "the check timed out")
+                    .hint("try another manager, or deploy in parts"))
+};
             let refused = check::refused(
                 &call.rights,
                 &world,

@@ -106,10 +106,11 @@ impl<'a> Copier<'a> {
         };
         let (into, mark) = first.await.map_err(|error| (error, false))?;
         let Line { to, mut from } = into;
-        let since = match anew {
-            true => String::new(),
-            false => String::from_utf8_lossy(&mark).into_owned(),
-        };
+        let since = if anew {
+String::new()
+} else {
+String::from_utf8_lossy(&mark).into_owned()
+};
         let had_earlier = !since.is_empty();
         let read = ReadVolume { since, ..read };
         let carry = async {

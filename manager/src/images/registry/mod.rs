@@ -272,10 +272,11 @@ fn parameter(parameters: &str, name: &str) -> Option<String> {
 
 /// Returns where a redirect leads; `None` if that is not by HTTPS.
 fn redirected(from: &Uri, to: &str) -> Option<Uri> {
-    let to = match to.starts_with('/') && !to.starts_with("//") {
-        true => format!("https://{}{to}", from.authority()?),
-        false => to.to_owned(),
-    };
+    let to = if to.starts_with('/') && !to.starts_with("//") {
+format!("https://{}{to}", from.authority()?)
+} else {
+to.to_owned()
+};
     to.parse()
         .ok()
         .filter(|to: &Uri| to.scheme_str() == Some("https"))

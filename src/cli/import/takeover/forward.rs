@@ -249,10 +249,11 @@ impl Takeover<'_> {
     }
 
     fn check_time(&self, paused_at: Instant, what: &str) -> Result<()> {
-        match paused_at.elapsed() < self.args.switch_timeout {
-            true => Ok(()),
-            false => Err(timeout(what, self.args.switch_timeout, "--switch-timeout")),
-        }
+        if paused_at.elapsed() < self.args.switch_timeout {
+Ok(())
+} else {
+Err(timeout(what, self.args.switch_timeout, "--switch-timeout"))
+}
     }
 
     /// Replaces tasks that wait for their restart delay. One that has started meanwhile may be refused.
@@ -414,16 +415,17 @@ impl Switch<'_> {
     fn observe(&mut self, tasks: &[Task], started: &BTreeSet<&str>) -> Result<Statuses> {
         let mut statuses = Statuses::new();
         for (member, service) in self.setup.members.iter().zip(self.services) {
-            let status = match started.contains(service.id()) {
-                true => self
+            let status = if started.contains(service.id()) {
+self
                     .watch
-                    .observe(member.old, &own(tasks, service), Instant::now())?,
-                false => Status {
+                    .observe(member.old, &own(tasks, service), Instant::now())?
+} else {
+Status {
                     is_there: false,
                     text: "waiting for its turn".into(),
                     retry: Vec::new(),
-                },
-            };
+                }
+};
             statuses.insert(member.old.name.clone(), status);
         }
         Ok(statuses)

@@ -141,10 +141,11 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .into());
     }
     let selected = old.select(&args.stacks)?;
-    match args.back {
-        true => takeover.give_back(ui, &old, &selected).await,
-        false => takeover.take(ui, &old, &new, &selected).await,
-    }
+    if args.back {
+takeover.give_back(ui, &old, &selected).await
+} else {
+takeover.take(ui, &old, &new, &selected).await
+}
 }
 
 /// Reads the objects of this swarm.
@@ -191,12 +192,11 @@ impl Takeover<'_> {
         }
         self.check(ui, old, &mut setup).await?;
         if !self.report(ui, &setup.findings) {
-            ui.status(match is_resumed {
-                true => {
-                    "The takeover is incomplete; --back returns the services to the Docker Swarm."
-                }
-                false => "Nothing was changed.",
-            });
+            ui.status(if is_resumed {
+"The takeover is incomplete; --back returns the services to the Docker Swarm."
+} else {
+"Nothing was changed."
+});
             return Err(CommandError::said(Exit::Failed));
         }
         if self.args.dry_run {
@@ -309,10 +309,11 @@ impl Takeover<'_> {
             .iter()
             .for_each(|warning| ui.warning(warning));
         for risk in &findings.risks {
-            match self.args.force {
-                true => ui.warning(&risk.message),
-                false => ui.error(risk),
-            }
+            if self.args.force {
+ui.warning(&risk.message)
+} else {
+ui.error(risk)
+}
         }
         findings.refusals.iter().for_each(|error| ui.error(error));
         let is_risky = !findings.risks.is_empty() && !self.args.force;
@@ -371,10 +372,11 @@ fn show(ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
         .filter(|m| m.old.activity != Activity::Dormant)
     {
         let hosts: Vec<&str> = member.hosts.iter().map(|node| node.hostname()).collect();
-        let place = match hosts.is_empty() {
-            true => "here".to_owned(),
-            false => format!("on {}", hosts.join(", ")),
-        };
+        let place = if hosts.is_empty() {
+"here".to_owned()
+} else {
+format!("on {}", hosts.join(", "))
+};
         ui.line(&format!(
             "service {}: stop in the Docker Swarm, start {place}",
             member.old.name

@@ -82,10 +82,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 async fn tried(client: &Client, source: &Task, ways: TryWays) -> Result<WaysTried> {
     let (id, what) = (source.id(), What::Ways(ways));
-    let line = match source::is_standalone(source) {
-        true => client.reach_standalone(&source.node_id, id, what).await?,
-        false => client.reach(id, what).await?,
-    };
+    let line = if source::is_standalone(source) {
+client.reach_standalone(&source.node_id, id, what).await?
+} else {
+client.reach(id, what).await?
+};
     let answer = line.from.whole().await?;
     WaysTried::decode(answer.as_slice())
         .map_err(|error| Error::internal(format!("invalid response from the node: {error}")))

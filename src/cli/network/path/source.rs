@@ -20,10 +20,11 @@ pub async fn find(client: &Client, nodes: &[Node], reference: &str) -> Result<Ve
             Err(error) => {
                 let containers = nodes.iter().filter_map(|node| standalone(node, reference));
                 let containers: Vec<Task> = containers.take(SOURCES_MAX).collect();
-                return match error.code() == Code::NotFound && !containers.is_empty() {
-                    true => Ok(containers),
-                    false => Err(error),
-                };
+                return if error.code() == Code::NotFound && !containers.is_empty() {
+Ok(containers)
+} else {
+Err(error)
+};
             }
         },
         Err(error) => return Err(error),
@@ -74,8 +75,9 @@ pub fn is_standalone(source: &Task) -> bool {
 
 /// Returns a source's name for messages.
 pub fn name(source: &Task) -> String {
-    match is_standalone(source) {
-        true => source.service_name.clone(),
-        false => source.short_name(),
-    }
+    if is_standalone(source) {
+source.service_name.clone()
+} else {
+source.short_name()
+}
 }

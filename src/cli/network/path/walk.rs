@@ -165,10 +165,11 @@ impl Scene {
             let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
             let mut near = task.into_iter().flat_map(|t| &t.networks);
             near.any(|on| {
-                let is_it = match by_alias {
-                    true => on.aliases.iter().any(|a| a.eq_ignore_ascii_case(name)),
-                    false => service.name().eq_ignore_ascii_case(name),
-                };
+                let is_it = if by_alias {
+on.aliases.iter().any(|a| a.eq_ignore_ascii_case(name))
+} else {
+service.name().eq_ignore_ascii_case(name)
+};
                 is_it && is_near(&on.network)
             })
         };
@@ -232,10 +233,11 @@ impl Scene {
         };
         let shared: Vec<&Network> = self.networks.iter().filter(is_shared).collect();
         let Some(network) = shared.first() else {
-            let command = match is_standalone(source) {
-                true => "docker network connect",
-                false => "skep service update --network-add NETWORK",
-            };
+            let command = if is_standalone(source) {
+"docker network connect"
+} else {
+"skep service update --network-add NETWORK"
+};
             return Err(broken(
                 format!("{from} and {name} do not share a network"),
                 format!("use {command} to attach {} to one of {name}'s networks", source.service_name),
@@ -328,10 +330,11 @@ impl Scene {
                     let is_meant = !tried.addrs.is_empty()
                         && tried.addrs.iter().all(|addr| expected.contains(addr));
                     let found = self.name(source, name, expected, tried);
-                    let text = match tried.addrs.is_empty() {
-                        true => format!("name {name}"),
-                        false => format!("name {name}: {}", tried.addrs.join(", ")),
-                    };
+                    let text = if tried.addrs.is_empty() {
+format!("name {name}")
+} else {
+format!("name {name}: {}", tried.addrs.join(", "))
+};
                     (text, 3, (!is_meant).then_some(found))
                 }
                 Check::Service => {
@@ -397,11 +400,12 @@ impl Scene {
                 }
                 Check::Port => {
                     let port = step.way.port;
-                    let remedy = match tried.refused {
-                        true => "nothing is listening on that port, or only on the container's \
-                             localhost",
-                        false => "something in the container is dropping connections to that port",
-                    };
+                    let remedy = if tried.refused {
+"nothing is listening on that port, or only on the container's \
+                             localhost"
+} else {
+"something in the container is dropping connections to that port"
+};
                     let what = format!("port {port} of {addr} does not accept connections");
                     (
                         format!("port {port} of {addr}"),

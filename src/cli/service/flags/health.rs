@@ -69,10 +69,11 @@ impl Flags {
         let health = health.get_or_insert_default();
         if let Some(command) = &self.health_cmd {
             // An empty command restores the image's own check.
-            health.test = match command.is_empty() {
-                true => Vec::new(),
-                false => vec!["CMD-SHELL".into(), command.clone()],
-            };
+            health.test = if command.is_empty() {
+Vec::new()
+} else {
+vec!["CMD-SHELL".into(), command.clone()]
+};
         } else if let Some(target) = &self.health_http {
             let (port, path) = target.split_once('/').unwrap_or((target, ""));
             health.test = vec!["HTTP".into(), port.to_owned(), format!("/{path}")];

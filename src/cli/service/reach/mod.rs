@@ -40,10 +40,11 @@ async fn talk(ui: &mut Ui, line: ContainerStream, stdin: bool) -> CommandResult 
         to,
         mut from,
     } = line;
-    let raw = match stdin && names.tty {
-        true => terminal::Raw::stdin()?,
-        false => None,
-    };
+    let raw = if stdin && names.tty {
+terminal::Raw::stdin()?
+} else {
+None
+};
     if stdin {
         tokio::spawn(speak(to.clone()));
     }

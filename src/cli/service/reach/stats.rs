@@ -92,10 +92,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.no_stream {
         show(ui, &args, &order, &rows)?;
     }
-    match failed {
-        true => Err(CommandError::said(Exit::Failed)),
-        false => Ok(()),
-    }
+    if failed {
+Err(CommandError::said(Exit::Failed))
+} else {
+Ok(())
+}
 }
 
 fn show(
@@ -217,10 +218,11 @@ impl Usage {
     fn row(&self, name: &str, node: &str) -> Vec<String> {
         let used = self.cpu_stats.cpu_usage.total_usage - self.precpu_stats.cpu_usage.total_usage;
         let passed = self.cpu_stats.system_cpu_usage - self.precpu_stats.system_cpu_usage;
-        let cpu = match used > 0.0 && passed > 0.0 {
-            true => used / passed * self.cpu_stats.online_cpus.max(1.0) * 100.0,
-            false => 0.0,
-        };
+        let cpu = if used > 0.0 && passed > 0.0 {
+used / passed * self.cpu_stats.online_cpus.max(1.0) * 100.0
+} else {
+0.0
+};
         let memory = &self.memory_stats;
         let cached = memory.stats.as_ref().and_then(|stats| {
             let found = stats

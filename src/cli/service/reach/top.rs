@@ -56,10 +56,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     ui.data(&table::columns(&rows))?;
-    match failed {
-        true => Err(CommandError::said(Exit::Failed)),
-        false => Ok(()),
-    }
+    if failed {
+Err(CommandError::said(Exit::Failed))
+} else {
+Ok(())
+}
 }
 
 async fn processes(client: &Client, task: &Task, options: &str) -> Result<(String, Processes)> {

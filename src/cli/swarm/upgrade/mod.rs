@@ -57,10 +57,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         now_ns: ui.now_ns(),
     });
     ui.data(&plan.text())?;
-    match args.check && !plan.is_ready() {
-        true => Err(CommandError::said(Exit::Failed)),
-        false => Ok(()),
-    }
+    if args.check && !plan.is_ready() {
+Err(CommandError::said(Exit::Failed))
+} else {
+Ok(())
+}
 }
 
 async fn finish(client: &Client, ui: &mut Ui) -> CommandResult {

@@ -56,10 +56,11 @@ pub fn import(text: &str) -> Result<Imported> {
 
 /// Resolves an app's path relative to its group.
 fn absolute(group: &str, id: &str) -> String {
-    let mut parts: Vec<&str> = match id.starts_with('/') {
-        true => Vec::new(),
-        false => group.split('/').collect(),
-    };
+    let mut parts: Vec<&str> = if id.starts_with('/') {
+Vec::new()
+} else {
+group.split('/').collect()
+};
     for part in id.split('/') {
         match part {
             "." => {}
@@ -348,10 +349,11 @@ impl Import {
         for volume in &app.container.volumes {
             let mut mount = Mount {
                 r#type: "volume".into(),
-                target: match volume.container_path.starts_with('/') {
-                    true => (&volume.container_path).into(),
-                    false => format!("/mnt/mesos/sandbox/{}", volume.container_path).into(),
-                },
+                target: if volume.container_path.starts_with('/') {
+(&volume.container_path).into()
+} else {
+format!("/mnt/mesos/sandbox/{}", volume.container_path).into()
+},
                 read_only: *volume.mode == *"RO",
                 ..Mount::default()
             };
@@ -461,10 +463,11 @@ fn rollout(strategy: &Strategy, instances: u64) -> Option<Rollout> {
     let least = strategy.minimum_health_capacity.unwrap_or(1.0);
     let more = strategy.maximum_over_capacity.unwrap_or(1.0);
     let count = |share: f64| (share.clamp(0.0, 1.0) * instances as f64).ceil() as u64;
-    let (most, order) = match more > 0.0 || least >= 1.0 {
-        true => (count(more), "start-first"),
-        false => (count(1.0 - least), ""),
-    };
+    let (most, order) = if more > 0.0 || least >= 1.0 {
+(count(more), "start-first")
+} else {
+(count(1.0 - least), "")
+};
     let rollout = Rollout {
         parallelism: Some(most).filter(|n| *n > 1),
         order: order.to_owned(),

@@ -125,10 +125,11 @@ impl Import {
             let text = format!("the volume {line} is left out: there is no task directory for relative paths");
             return self.remarks.say(who, text);
         }
-        let source = match is_path {
-            true => source.into(),
-            false => self.named(source),
-        };
+        let source = if is_path {
+source.into()
+} else {
+self.named(source)
+};
         service.volumes.push(Mount {
             r#type: if is_path { "bind" } else { "volume" }.into(),
             source,

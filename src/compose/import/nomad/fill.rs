@@ -77,10 +77,11 @@ impl Facts {
     /// Interpolates a text; also returns the names that are unknown. With `templates`, values known
     /// only at runtime become templates that the worker expands.
     pub fn fill(&self, text: &str, templates: bool) -> (Text, Vec<String>) {
-        let plain = |text: &str| match templates {
-            true => Text::of_environment(text),
-            false => Text::from(text),
-        };
+        let plain = |text: &str| if templates {
+Text::of_environment(text)
+} else {
+Text::from(text)
+};
         let mut made = Text::default();
         let mut unknown = Vec::new();
         let mut rest = text;

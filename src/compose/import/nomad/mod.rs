@@ -44,10 +44,11 @@ pub fn import(text: &str) -> Result<Imported> {
     let mut import = Import::default();
     for document in documents {
         // Nomad's API accepts a job wrapped in an object, and returns it without one.
-        let document = match document.get("Job").is_some() {
-            true => document,
-            false => serde_json::json!({ "Job": document }),
-        };
+        let document = if document.get("Job").is_some() {
+document
+} else {
+serde_json::json!({ "Job": document })
+};
         let id = document.pointer("/Job/ID").and_then(|id| id.as_str());
         let who = format!("job {}", id.unwrap_or_default());
         let file: types::File = import.objects.read(&document, &who).map_err(as_json)?;
@@ -131,10 +132,11 @@ impl Import {
         });
         for task in first {
             let mut service = base.clone();
-            service.deploy.mode = match base.deploy.mode.starts_with("global") {
-                true => "global-job".into(),
-                false => "replicated-job".into(),
-            };
+            service.deploy.mode = if base.deploy.mode.starts_with("global") {
+"global-job".into()
+} else {
+"replicated-job".into()
+};
             service.deploy.replicas = None;
             service.deploy.update_config = None;
             service.deploy.restart_policy = group.restart_policy.as_ref().map(|r| again(r, true));
@@ -274,10 +276,11 @@ fn again(restart: &types::Restart, is_job: bool) -> Restart {
         delay: units::nanoseconds(*restart.delay),
         // In Nomad, a service task that fails for good on one node is rescheduled on another, so
         // its restarts are not limited.
-        ..match is_job {
-            true => Restart::after_failures(most),
-            false => Restart::default(),
-        }
+        ..if is_job {
+Restart::after_failures(most)
+} else {
+Restart::default()
+}
     }
 }
 

@@ -178,10 +178,11 @@ impl OldSwarm {
             let groups = Vec::from_iter(groups.collect::<BTreeSet<_>>());
             let message = format!("the Docker Swarm has no stack or service {name}");
             return Err(
-                Error::new(Code::NotFound, message).hint(match groups.is_empty() {
-                    true => "it has no services".to_owned(),
-                    false => format!("available: {}", groups.join(", ")),
-                }),
+                Error::new(Code::NotFound, message).hint(if groups.is_empty() {
+"it has no services".to_owned()
+} else {
+format!("available: {}", groups.join(", "))
+}),
             );
         }
         let is_selected =

@@ -91,10 +91,11 @@ impl<'a> Claims<'a> {
         for (wanted, mount) in mounts::present(workload) {
             let (owner, source) = (&wanted.owner, mount.source.as_str());
             self.mounted.insert(source, workload.name);
-            let folder = match mount.volume_subpath.is_empty() {
-                true => wanted.folder.as_str(),
-                false => "",
-            };
+            let folder = if mount.volume_subpath.is_empty() {
+wanted.folder.as_str()
+} else {
+""
+};
             // Otherwise it is a StatefulSet's volume, or one that somebody put in the claim's place.
             if !owner.may_have(self.space, folder, source) && !is_bare(owner, folder, source) {
                 continue;

@@ -151,15 +151,17 @@ impl Front<'_> {
                 ("nodeName", self.node(task)),
                 ("targetRef", pod),
             ]);
-            match is_ready(task) {
-                true => ready.push(address),
-                false => others.push(address),
-            }
+            if is_ready(task) {
+ready.push(address)
+} else {
+others.push(address)
+}
         }
-        let some = |all: Vec<Value>| match all.is_empty() {
-            true => Value::Null,
-            false => Value::Array(all),
-        };
+        let some = |all: Vec<Value>| if all.is_empty() {
+Value::Null
+} else {
+Value::Array(all)
+};
         let subset = (ready.len() + others.len() > 0).then(|| {
             object([
                 ("addresses", some(ready)),

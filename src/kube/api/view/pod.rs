@@ -267,10 +267,11 @@ impl Maker<'_> {
             ),
             (
                 "containerStatuses",
-                match is_placed {
-                    true => Value::Array(all.containers),
-                    false => Value::Null,
-                },
+                if is_placed {
+Value::Array(all.containers)
+} else {
+Value::Null
+},
             ),
             (
                 "initContainerStatuses",

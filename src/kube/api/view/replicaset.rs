@@ -49,10 +49,11 @@ fn one(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
     let tasks = all.filter(|task| task.template_version == version);
     let counts = Counts::of(tasks.clone(), version);
     let proven = rollout::proven(workload, state, tasks);
-    let (wanted, watched) = match version == service.template_version {
-        true => (service.replicas(), rollout::watched(workload, state)),
-        false => (u64::try_from(counts.live).unwrap_or_default(), 0),
-    };
+    let (wanted, watched) = if version == service.template_version {
+(service.replicas(), rollout::watched(workload, state))
+} else {
+(u64::try_from(counts.live).unwrap_or_default(), 0)
+};
     let mut annotations = revision.annotations().clone();
     patch::merge(
         &mut annotations,

@@ -125,16 +125,17 @@ fn conditions(workload: &Workload<'_>, state: &State, wanted: usize, counts: &Co
     // Kubernetes lets a quarter of the replicas be unavailable during a rollout. Here, ready ones count: an
     // old task stops as soon as the new one is ready, and not only when that is available.
     let is_available = counts.ready >= wanted - wanted / 4;
-    let available = match is_available {
-        true => (
+    let available = if is_available {
+(
             "MinimumReplicasAvailable",
             "Deployment has minimum availability.",
-        ),
-        false => (
+        )
+} else {
+(
             "MinimumReplicasUnavailable",
             "Deployment does not have minimum availability.",
-        ),
-    };
+        )
+};
     json!([
         condition("Available", is_available, available.0, available.1, since),
         rollout::progress(workload, state, wanted, counts, since),
@@ -174,10 +175,11 @@ pub(super) fn of_run(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) -> V
         .max();
     let started = run.started_at_ns;
     let is_over = run.ended_at_ns != 0;
-    let is_complete = match is_over {
-        true => run.succeeded,
-        false => usize::try_from(wanted).is_ok_and(|wanted| succeeded >= wanted),
-    };
+    let is_complete = if is_over {
+run.succeeded
+} else {
+usize::try_from(wanted).is_ok_and(|wanted| succeeded >= wanted)
+};
     let ended = ended.unwrap_or(started);
     let has_failed = is_over || (active == 0 && failed > 0);
     let conditions = match (is_complete, has_failed) {

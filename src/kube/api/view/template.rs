@@ -127,10 +127,11 @@ pub(super) fn amounts(resources: &Resources) -> Value {
             json!(resources.memory_bytes.to_string()),
         );
     }
-    match amounts.is_empty() {
-        true => Value::Null,
-        false => Value::Object(amounts),
-    }
+    if amounts.is_empty() {
+Value::Null
+} else {
+Value::Object(amounts)
+}
 }
 
 /// Formats CPUs as `2` or `500m`.

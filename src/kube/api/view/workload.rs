@@ -156,10 +156,11 @@ fn kind_of(service: &Service) -> &'static str {
     match spec.and_then(|spec| spec.mode.as_ref()) {
         Some(Mode::Global(_)) => "DaemonSet",
         Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)) => {
-            match spec.is_some_and(|spec| spec.schedule.is_some()) {
-                true => "CronJob",
-                false => "Job",
-            }
+            if spec.is_some_and(|spec| spec.schedule.is_some()) {
+"CronJob"
+} else {
+"Job"
+}
         }
         _ => "Deployment",
     }

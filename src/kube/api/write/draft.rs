@@ -198,10 +198,11 @@ fn check_version(about: &Target, object: &Value, now: &Current) -> Result<(), Fa
     }
     let version = text(object, "/metadata/resourceVersion");
     // A derived object has version 0: nobody's change can be lost.
-    match is_outdated(about, version, now.version)? {
-        false => Ok(()),
-        true => Err(Failure::conflict(about.kind, &about.name)),
-    }
+    if is_outdated(about, version, now.version)? {
+Err(Failure::conflict(about.kind, &about.name))
+} else {
+Ok(())
+}
 }
 
 /// Whether an object, last changed at the version `newest`, was changed after the one that a client has.

@@ -70,12 +70,13 @@ async fn drain(client: &Arc<Client>, about: &Target, is_dry: bool) -> Result<(),
             }
         }
     }
-    match is_dry {
-        true => Ok(()),
-        false => check_volumes(client, task)
+    if is_dry {
+Ok(())
+} else {
+check_volumes(client, task)
             .await
-            .map_err(|e| failure(e, about)),
-    }
+            .map_err(|e| failure(e, about))
+}
 }
 
 /// Fails if a task keeps running on its drained node because a volume cannot follow it: the client would

@@ -338,10 +338,11 @@ fn patch_draft(
                 Failure::invalid(about.kind, &about.name, "", &refused.to_string())
             };
             // Unlike the others, it may be sound and not fit the object.
-            match change.is_array() {
-                true => patch::json_patch(&mut object, change).map_err(refused)?,
-                false => return Err(Failure::bad("a JSON patch must be a list of operations")),
-            }
+            if change.is_array() {
+patch::json_patch(&mut object, change).map_err(refused)?
+} else {
+return Err(Failure::bad("a JSON patch must be a list of operations"));
+}
             Ok(())
         }
         "application/strategic-merge-patch+json" => patch::strategic(kind, &mut object, change),

@@ -77,10 +77,11 @@ pub fn nodes(swarm: &Swarm, checkers: &Checkers, world: &World) -> Result<(), St
         let about = &p.about;
         about.starts_with("node") || about.starts_with("manager")
     });
-    match is_alarmed || said.headline.is_empty() {
-        true => Err("explain does not report all nodes as healthy".to_owned()),
-        false => Ok(()),
-    }
+    if is_alarmed || said.headline.is_empty() {
+Err("explain does not report all nodes as healthy".to_owned())
+} else {
+Ok(())
+}
 }
 
 pub fn last_explanation(checkers: &Checkers) -> String {

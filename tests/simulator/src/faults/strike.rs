@@ -41,12 +41,13 @@ impl Faults {
             Kind::Kill => swarm.kill(host, checkers),
             Kind::KillAtWrite | Kind::PowerLossAtWrite => {
                 let awaits_snapshot = self.dice.percent(40);
-                let (most, syncs_only) = match awaits_snapshot {
-                    true => self.dice.choose([(4, true), (8, false)]),
-                    false => self
+                let (most, syncs_only) = if awaits_snapshot {
+self.dice.choose([(4, true), (8, false)])
+} else {
+self
                         .dice
-                        .choose([(10, true), (30, true), (10, false), (80, false)]),
-                };
+                        .choose([(10, true), (30, true), (10, false), (80, false)])
+};
                 disk::with(host, |disk| {
                     disk.calls_left = Some(self.dice.roll(most));
                     disk.counts_syncs_only = syncs_only;
@@ -219,10 +220,11 @@ impl Faults {
         let host = self.dice.pick(swarm.nodes())?;
         let specs = world.nodes().filter_map(|node| node.spec.as_ref());
         let wanted = specs.filter(|spec| spec.role() == Role::Manager).count();
-        let host = match wanted == 5 || (wanted == 4 && self.dice.percent(60)) {
-            true => &swarm.hosts[*self.dice.pick(&swarm.managers())?],
-            false => host,
-        };
+        let host = if wanted == 5 || (wanted == 4 && self.dice.percent(60)) {
+&swarm.hosts[*self.dice.pick(&swarm.managers())?]
+} else {
+host
+};
         let node = world.node(&host.node_id())?;
         let mut spec = node.spec.clone()?;
         let role = match spec.role() {

@@ -181,10 +181,11 @@ impl Dirty {
     }
 
     fn undo_some(&self, dice: &mut Dice) -> io::Result<bool> {
-        let kept = match dice.percent(40) {
-            true => 0,
-            false => dice.roll(self.writes.len() as u64 + 1) as usize,
-        };
+        let kept = if dice.percent(40) {
+0
+} else {
+dice.roll(self.writes.len() as u64 + 1) as usize
+};
         for (index, write) in self.writes.iter().enumerate().skip(kept).rev() {
             let is_torn = index == kept && dice.percent(50);
             let part = if is_torn { dice.roll(write.length) } else { 0 };

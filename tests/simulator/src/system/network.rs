@@ -167,14 +167,16 @@ impl Network {
             let Some(first) = queue.front() else {
                 return false;
             };
-            let (waiting, other) = match is_bare_ack(&first.packet) {
-                true => (to, from),
-                false => (from, to),
-            };
-            let timeout = match waiting.port() < EPHEMERAL_MIN {
-                true => SERVER_TIMEOUT,
-                false => CLIENT_TIMEOUT,
-            };
+            let (waiting, other) = if is_bare_ack(&first.packet) {
+(to, from)
+} else {
+(from, to)
+};
+            let timeout = if waiting.port() < EPHEMERAL_MIN {
+SERVER_TIMEOUT
+} else {
+CLIENT_TIMEOUT
+};
             if now() < first.sent + timeout {
                 return true;
             }
@@ -195,10 +197,11 @@ impl Network {
             let Some(peer) = socket.peer else { continue };
             self.stacks.deliver(reset(peer, socket.local));
             let reset = reset(socket.local, peer);
-            match tell {
-                true => self.send(reset),
-                false => self.half_open.push_back((now() + KEEPALIVE, reset)),
-            }
+            if tell {
+self.send(reset)
+} else {
+self.half_open.push_back((now() + KEEPALIVE, reset))
+}
         }
     }
 }

@@ -113,10 +113,11 @@ impl Asked {
 
 /// Deletes every tracked connection that `stale` selects; returns their number.
 pub fn forget(stale: &Stale) -> io::Result<usize> {
-    let own = match stale.opened.is_empty() {
-        true => BTreeSet::new(),
-        false => own_addrs::of_all_devices()?,
-    };
+    let own = if stale.opened.is_empty() {
+BTreeSet::new()
+} else {
+own_addrs::of_all_devices()?
+};
     let mut found = Vec::new();
     let netlink =
         each_on_socket(|connection| found.extend(request_to_delete(connection, stale, &own)))?;

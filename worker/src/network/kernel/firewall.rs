@@ -62,20 +62,22 @@ async fn admit_by(program: &str) -> Result<String, String> {
         let args = format!("-w 5 -I {rule}");
         run(program, &args.split(' ').collect::<Vec<_>>(), "").await?;
     }
-    match missing.is_empty() {
-        true => Ok(listed),
-        false => Ok(list().await),
-    }
+    if missing.is_empty() {
+Ok(listed)
+} else {
+Ok(list().await)
+}
 }
 
 /// Returns the rules to insert into a filter that could drop our traffic.
 fn missing(listed: &str) -> Vec<String> {
     let has = |line: &str| listed.lines().any(|listed| listed == line);
     let has_engine = has(&format!("-N {OF_ENGINE}"));
-    let passing = match has_engine {
-        true => Some(OF_ENGINE),
-        false => has("-P FORWARD DROP").then_some("FORWARD"),
-    };
+    let passing = if has_engine {
+Some(OF_ENGINE)
+} else {
+has("-P FORWARD DROP").then_some("FORWARD")
+};
     let mut rules = Vec::new();
     if let Some(chain) = passing {
         rules.extend(PASSING.map(|what| format!("{chain} {what} -j ACCEPT")));

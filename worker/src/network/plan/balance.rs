@@ -104,10 +104,11 @@ fn parts<'a>(targets: &[&'a Target]) -> Vec<(String, &'a Target)> {
             _ => ranges.push((part, part, target)),
         }
     }
-    let key = |first, last| match first == last {
-        true => format!("{first}"),
-        false => format!("{first}-{last}"),
-    };
+    let key = |first, last| if first == last {
+format!("{first}")
+} else {
+format!("{first}-{last}")
+};
     let named = ranges.into_iter();
     named
         .map(|(first, last, target)| (key(first, last), target))

@@ -327,10 +327,11 @@ pub fn leaving(kind: Kind, family: Family, subnet: &str) -> Chain {
 /// Returns the chain for new connections from elsewhere to a network's bridge.
 pub fn entering(kind: Kind, family: Family, subnet: &str, encrypted: bool) -> Chain {
     let ip = family.word();
-    let (own, other) = match encrypted {
-        true => (SEALED, TUNNEL),
-        false => (TUNNEL, SEALED),
-    };
+    let (own, other) = if encrypted {
+(SEALED, TUNNEL)
+} else {
+(TUNNEL, SEALED)
+};
     let mut rules = vec![
         format!("iifname \"{other}\" drop"),
         match kind {

@@ -291,10 +291,11 @@ impl Ruleset {
             let first = rules.first().cloned().unwrap_or_default();
             let is_whole = first.starts_with(&format!("{}-", rules.len()))
                 && rules.iter().all(|comment| *comment == first);
-            chain.print = match is_whole || rules.is_empty() {
-                true => first,
-                false => "changed".to_owned(),
-            };
+            chain.print = if is_whole || rules.is_empty() {
+first
+} else {
+"changed".to_owned()
+};
         }
         is_current.then_some(found)
     }
@@ -313,10 +314,11 @@ pub fn remove(table: Table) -> String {
 }
 
 fn kind(definition: &str) -> &'static str {
-    match definition.contains(" : ") {
-        true => "map",
-        false => "set",
-    }
+    if definition.contains(" : ") {
+"map"
+} else {
+"set"
+}
 }
 
 /// Script for `nft -f`, with one command per line.

@@ -50,10 +50,11 @@ pub fn target((task, addr): &(&Endpoint, IpAddr), port: Option<u16>) -> Target {
 
 /// Returns the published ports of a task.
 pub fn ports_of<'a>(group: &'a Group, task: &'a Endpoint) -> &'a [PortConfig] {
-    match task.ports.is_empty() {
-        true => &group.service.ports,
-        false => &task.ports,
-    }
+    if task.ports.is_empty() {
+&group.service.ports
+} else {
+&task.ports
+}
 }
 
 /// Returns the number of a port's IP protocol.
@@ -180,10 +181,11 @@ pub fn publish(rules: &mut Ruleset, group: &Group, family: Family, node_id: &str
         };
         let begins = (protocol == u32::from(TCP)).then(|| BEGINS.to_owned());
         let chain = Chain::new(begins.into_iter().chain([translation]).collect());
-        let together = match ports.len() < ALIKE_MIN {
-            true => 1,
-            false => ports.len(),
-        };
+        let together = if ports.len() < ALIKE_MIN {
+1
+} else {
+ports.len()
+};
         for ports in ports.chunks(together) {
             lead(rules, family, (protocol, ports), chain.clone());
         }

@@ -309,10 +309,11 @@ pub async fn probe() -> Result<(), String> {
             .map(drop);
     }
     beside_the_kernel("--version").await?;
-    match Path::new("/dev/net/tun").exists() {
-        true => Ok(()),
-        false => Err("/dev/net/tun not found on this host: load the tun module".to_owned()),
-    }
+    if Path::new("/dev/net/tun").exists() {
+Ok(())
+} else {
+Err("/dev/net/tun not found on this host: load the tun module".to_owned())
+}
 }
 
 /// Removes the WireGuard device and its tunnel, if they exist.

@@ -78,10 +78,11 @@ fn line(output: LogOutput, with_details: bool) -> Line {
         | LogOutput::Console { message } => (LogStream::Stdout, message),
     };
     let (at_ns, data) = split_time(message);
-    let (details, data) = match with_details {
-        true => split_details(data),
-        false => (BTreeMap::new(), data),
-    };
+    let (details, data) = if with_details {
+split_details(data)
+} else {
+(BTreeMap::new(), data)
+};
     Line {
         stream,
         at_ns,

@@ -145,10 +145,11 @@ impl Record {
 
     fn pause(&self, check: &Check, age: Duration) -> Duration {
         let interval = nanos(check.interval_ns);
-        match self.has_passed {
-            true => interval,
-            false => interval.min((age / 4).clamp(FIRST_PAUSES.0, FIRST_PAUSES.1)),
-        }
+        if self.has_passed {
+interval
+} else {
+interval.min((age / 4).clamp(FIRST_PAUSES.0, FIRST_PAUSES.1))
+}
     }
 }
 

@@ -195,10 +195,11 @@ async fn run(
     let mut layers = Layers::default();
     let mut moved_at = Instant::now();
     loop {
-        let wait = match layers.wait_for_others() {
-            true => end,
-            false => (moved_at + STALL_MAX).min(end),
-        };
+        let wait = if layers.wait_for_others() {
+end
+} else {
+(moved_at + STALL_MAX).min(end)
+};
         match tokio::time::timeout_at(wait, stream.next()).await {
             Ok(None) => return Ok(()),
             Ok(Some(Ok(info))) => {

@@ -284,10 +284,11 @@ fn output(
     tty: bool,
     from: impl AsyncRead + Send + Unpin + 'static,
 ) -> BoxStream<'static, Result<Piece>> {
-    match tty {
-        true => plain::raw(from),
-        false => plain::framed(from),
-    }
+    if tty {
+plain::raw(from)
+} else {
+plain::framed(from)
+}
 }
 
 type Resize =

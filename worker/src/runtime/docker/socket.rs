@@ -90,10 +90,11 @@ impl EngineSocket {
                 in_folders.extend((!keeps_engine).then_some((at, read_only)));
                 return None;
             }
-            Some(match keeps_engine {
-                true => direct_path(&self.engine).display().to_string(),
-                false => swarm.display().to_string(),
-            })
+            Some(if keeps_engine {
+direct_path(&self.engine).display().to_string()
+} else {
+swarm.display().to_string()
+})
         };
         for mount in host.mounts.iter_mut().flatten() {
             let options = mount.bind_options.as_ref();

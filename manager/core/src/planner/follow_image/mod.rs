@@ -126,10 +126,11 @@ impl Tags {
         for (tag, (interval_ns, known)) in followed {
             let turn = self.turns.entry(tag.clone()).or_insert_with(|| Turn {
                 interval_ns,
-                at: match is_new_leader {
-                    true => next_turn(&tag, interval_ns, now),
-                    false => now,
-                },
+                at: if is_new_leader {
+next_turn(&tag, interval_ns, now)
+} else {
+now
+},
             });
             if turn.interval_ns != interval_ns {
                 turn.interval_ns = interval_ns;

@@ -58,10 +58,11 @@ pub fn notes(service: &Service, now: Nanos) -> Vec<String> {
         0 => format!("an update to {digest} was rolled back {ago} ago{why}"),
         _ => format!("{tag} moved to {digest} {ago} ago, which was rolled back{why}"),
     };
-    let or = match has_failed(&last) {
-        true => " or the tasks' settings change",
-        false => "",
-    };
+    let or = if has_failed(&last) {
+" or the tasks' settings change"
+} else {
+""
+};
     notes.push(format!(
         "{what}: that image will not be retried until the tag moves again{or}; skep service \
          update --image {tag} {} installs it",

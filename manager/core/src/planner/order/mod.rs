@@ -168,10 +168,11 @@ impl Order {
         let Some(gate) = self.gates.get_mut(&service_id) else {
             return false;
         };
-        match waits {
-            true => gate.unheard.insert(task_id.to_owned()),
-            false => gate.unheard.remove(task_id),
-        };
+        if waits {
+gate.unheard.insert(task_id.to_owned())
+} else {
+gate.unheard.remove(task_id)
+};
         waits && !gate.open
     }
 
@@ -187,10 +188,11 @@ impl Order {
         told.clone_into(&mut gate.told);
         gate.open = open;
         let unheard = std::mem::take(&mut gate.unheard);
-        let listeners: Vec<String> = match news {
-            true => census.waiting().cloned().collect(),
-            false => unheard.into_iter().filter(|id| census.waits(id)).collect(),
-        };
+        let listeners: Vec<String> = if news {
+census.waiting().cloned().collect()
+} else {
+unheard.into_iter().filter(|id| census.waits(id)).collect()
+};
         #[cfg(test)]
         {
             self.looks += listeners.len();

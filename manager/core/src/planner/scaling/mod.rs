@@ -61,10 +61,11 @@ impl Scaler {
 
     /// Decides on a service that was closed because [`Scaler::decide`] asked for no replicas.
     pub fn confirm(&self, service: &Service, at: Nanos) -> Closing {
-        match is_updating(service) {
-            true => Closing::Reopen,
-            false => self.idle.confirm(at),
-        }
+        if is_updating(service) {
+Closing::Reopen
+} else {
+self.idle.confirm(at)
+}
     }
 
     /// Decides on the number of replicas. `at` is a monotonic time, unaffected by clock changes;

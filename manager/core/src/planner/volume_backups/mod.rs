@@ -171,17 +171,18 @@ pub(crate) fn requested<'a>(
         let record = world
             .volume(name)
             .filter(|v| v.kind() == VolumeKind::Single);
-        let error = match record.is_some_and(|record| current_node(world, record).is_none()) {
-            true => Error::precondition(format!("volume {name} has no current copy to back up"))
-                .hint("skep explain shows where its data is"),
-            false => Error::precondition(format!(
+        let error = if record.is_some_and(|record| current_node(world, record).is_none()) {
+Error::precondition(format!("volume {name} has no current copy to back up"))
+                .hint("skep explain shows where its data is")
+} else {
+Error::precondition(format!(
                 "no service has scheduled backups of volume {name}"
             ))
             .hint(format!(
                 "skep service update --volume-backup schedules them; skep volume backup {name} \
                  FILE writes a one-off backup"
-            )),
-        };
+            ))
+};
         return Err(error.on(format!("volume {name}")));
     };
     let mut nodes = BTreeSet::new();
@@ -363,10 +364,11 @@ impl Planner {
         let planned = each.map(|(settings, (known, allotted))| {
             // The slots of a stopped or idle service have no tasks, and come back with it.
             let is_idle = seats.is_empty();
-            let seats = match service.is_stopped() || is_idle {
-                true => known.keys().copied().collect(),
-                false => allotted,
-            };
+            let seats = if service.is_stopped() || is_idle {
+known.keys().copied().collect()
+} else {
+allotted
+};
             // A standstill that is owed to an idle service would meet its first visitor.
             let is_paused = is_idle && settings.stop && !service.is_stopped();
             let when = (has_place, is_paused);

@@ -70,10 +70,11 @@ pub(super) fn left_out(world: &World, service: &Service) -> usize {
 
 /// Says that so many volumes of a service are not backed up because it has too many; `None` if all are.
 fn too_many(spec: &ServiceSpec, left_out: usize) -> Option<String> {
-    let remedy = match spec.is_global() {
-        true => "split the nodes across several services, using constraints",
-        false => "split its tasks across several services",
-    };
+    let remedy = if spec.is_global() {
+"split the nodes across several services, using constraints"
+} else {
+"split its tasks across several services"
+};
     (left_out > 0).then(|| {
         format!(
             "{left_out} volumes of {} are not backed up, because the limit is {SLOT_BACKUPS_MAX} \

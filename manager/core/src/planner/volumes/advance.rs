@@ -250,10 +250,11 @@ impl<'a> Step<'a> {
             return self.go_back(&format!("{to} was removed from the swarm"));
         }
         if self.is_lost(&state.to_node_id, TARGET_WAIT_NS_MAX) {
-            return match state.served {
-                true => self.await_target(),
-                false => self.go_back(&format!("{to} is down")),
-            };
+            return if state.served {
+self.await_target()
+} else {
+self.go_back(&format!("{to} is down"))
+};
         }
         if state.stage() == Stage::Starting {
             return self.await_health();

@@ -541,7 +541,7 @@ fn other_driver_options_are_refused() {
         ..UpdateService::default()
     }));
     assert!(
-        error.message.contains("other driver options (device)"),
+        error.message.contains("different driver options (device)"),
         "{error}"
     );
 }

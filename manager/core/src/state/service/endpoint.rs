@@ -198,13 +198,14 @@ fn bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
         );
     }
     if let Some(net) = net {
-        return match net == net.trunc() {
-            true => Ok(()),
-            false => wrong(
+        return if net == net.trunc() {
+Ok(())
+} else {
+wrong(
                 format!("{net} is a host address in {}", net.trunc()),
                 format!("use {} or {}", net.addr(), net.trunc()),
-            ),
-        };
+            )
+};
     }
     let hint = "use an address, a CIDR (10.0.0.0/8, 2001:db8::/32), or an interface name";
     let is_name = bind.starts_with(|c: char| c.is_ascii_alphabetic())

@@ -117,10 +117,11 @@ pub fn pack(from: &Path, name: OsString) -> (Receiver<Bytes>, JoinHandle<Result<
         let gathered = io::BufWriter::with_capacity(PIECE_BYTES, Gather(out));
         let mut archive = tar::Builder::new(gathered);
         archive.follow_symlinks(false);
-        let add = match from.is_dir() && !from.is_symlink() {
-            true => archive.append_dir_all(&name, &from),
-            false => archive.append_path_with_name(&from, &name),
-        };
+        let add = if from.is_dir() && !from.is_symlink() {
+archive.append_dir_all(&name, &from)
+} else {
+archive.append_path_with_name(&from, &name)
+};
         add.and_then(|()| archive.into_inner()?.flush())
             .map_err(failed)
     });

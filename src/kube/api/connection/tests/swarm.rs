@@ -371,10 +371,11 @@ impl Swarm {
 
     /// Makes a request such as `GET /api/v1/pods`; null: without a body. The body of a patch is merged.
     pub async fn ask(&self, request: &str, body: &Value) -> Reply {
-        let media = match request.starts_with("PATCH") {
-            true => "application/merge-patch+json",
-            false => "application/json",
-        };
+        let media = if request.starts_with("PATCH") {
+"application/merge-patch+json"
+} else {
+"application/json"
+};
         let body = Some(body).filter(|body| !body.is_null());
         let body = body.map(Value::to_string).unwrap_or_default();
         self.ask_as(media, request, &body).await

@@ -121,10 +121,11 @@ fn budget(budget: &Value, around: &Around<'_>) -> Value {
             workload.tasks(around.state).iter(),
             service.template_version,
         );
-        let wanted = match service.is_global() {
-            true => counts.live,
-            false => usize::try_from(service.replicas()).unwrap_or(usize::MAX),
-        };
+        let wanted = if service.is_global() {
+counts.live
+} else {
+usize::try_from(service.replicas()).unwrap_or(usize::MAX)
+};
         let missing = service.spec.as_ref().and_then(|spec| spec.max_unavailable);
         let missing = missing.map_or(wanted, |most| usize::try_from(most).unwrap_or(usize::MAX));
         let least = wanted.saturating_sub(missing);

@@ -94,10 +94,11 @@ fn proven_at(workload: &Workload<'_>, task: &Task) -> Option<i64> {
     if !task.is_live() || task.state() != TaskState::Running {
         return None;
     }
-    let takes = match follows_failure(task) {
-        true => settle_ns(workload),
-        false => least_ns(workload),
-    };
+    let takes = if follows_failure(task) {
+settle_ns(workload)
+} else {
+least_ns(workload)
+};
     Some(match takes {
         // At once, also if the clock of the leader is ahead of this host's: no event would tell of it later.
         0 => 0,
